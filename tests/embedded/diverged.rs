@@ -1,14 +1,16 @@
 //! A member whose state differs from the leader's raises an alarm, rejects all requests, and
 //! refuses to start again.
 
+use crate::default_election_timeout;
 use crate::support::cluster::Cluster;
+use crate::support::wait::{eventually, wait_for};
 use quorate::StartError;
 use quorate::internals::member::{Alarm, BackendError, Consistency, Metrics, WatchRequest};
 use quorate::internals::proto::state::record::Body;
 use quorate::internals::storage::{Checkpoints, DataDir};
 use quorate::internals::store::Key;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -26,7 +28,7 @@ fn falsify_checkpoint(data_dir: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_a_different_state_raises_an_alarm_and_serves_nothing_even_after_a_restart() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, default_election_timeout).await;
     cluster.handle(0).set("/k", "1", None).await.unwrap();
     cluster.members[2].stop().await;
     falsify_checkpoint(&cluster.members[2].config.data_dir());
@@ -35,15 +37,11 @@ async fn a_member_with_a_different_state_raises_an_alarm_and_serves_nothing_even
     let handle = cluster.handle(2);
     let request = WatchRequest { key: Key::root(), recursive: true, stream: true, since: 0 };
     let mut watch = handle.watch(request).unwrap();
-    let started = Instant::now();
-    while !handle.status().alarms.contains(&Alarm::Corrupt) {
-        assert!(started.elapsed() < Duration::from_secs(30), "no alarm");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually("the alarm", async || handle.status().alarms.contains(&Alarm::Corrupt)).await;
     assert_eq!(handle.set("/k", "2", None).await.unwrap_err(), BackendError::Corrupt);
     assert_eq!(handle.read(Consistency::Local).await.unwrap_err(), BackendError::Corrupt);
     assert_eq!(handle.read(Consistency::Linearizable).await.unwrap_err(), BackendError::Corrupt);
-    while watch.next().await.is_some() {}
+    while wait_for("the end of the watch", watch.next()).await.is_some() {}
     let mut metrics = Metrics::default();
     handle.metrics(&mut metrics);
     let metrics = metrics.encode().unwrap();
@@ -51,7 +49,8 @@ async fn a_member_with_a_different_state_raises_an_alarm_and_serves_nothing_even
     let port = cluster.members[2].config.listen_client_urls[0].port();
     let mut grpc = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     grpc.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-    assert!(grpc.read_u8().await.is_err(), "the member accepts gRPC clients");
+    let answer = wait_for("the end of the connection", grpc.read_u8()).await;
+    assert!(answer.is_err(), "the member accepts gRPC clients");
     cluster.handle(0).set("/k", "3", None).await.expect("the other members accept writes");
 
     // The corrupt member must not count for the quorum: without another member there is none.

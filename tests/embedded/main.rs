@@ -10,3 +10,8 @@ mod own_state;
 mod real_disk;
 #[path = "../support/mod.rs"]
 mod support;
+
+/// For tests in which the cluster loses its quorum or restarts, which takes election timeouts.
+fn default_election_timeout(config: &mut quorate::Config) {
+    config.election_timeout = std::time::Duration::from_secs(1);
+}

@@ -2,17 +2,16 @@
 //! back.
 
 use crate::support::cluster::Cluster;
+use crate::support::wait::wait_for;
 use quorate::internals::member::Consistency;
 use quorate::internals::member::Handle;
 use quorate::internals::store::Key;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 /// Returns the member's index and the value of a key.
 async fn read_local(handle: &Handle, key: &str) -> (u64, String) {
-    let read = tokio::time::timeout(Duration::from_secs(20), handle.read(Consistency::Local));
-    let view = read.await.expect("the read must not block").unwrap();
+    let view = wait_for("a local read", handle.read(Consistency::Local)).await.unwrap();
     assert_eq!(view.store.index(), view.summary.index);
     let node = view.store.get(&Key::parse(key.as_bytes())).unwrap();
     (view.summary.index, String::from_utf8(node.value().unwrap().to_vec()).unwrap())

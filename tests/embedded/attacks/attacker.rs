@@ -2,6 +2,7 @@
 //! members.
 
 use crate::support::cluster::Cluster;
+use crate::support::wait::eventually;
 use futures_util::Stream;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -152,11 +153,7 @@ impl Attacker {
     /// Waits until members have called the attacker, which refused the calls.
     pub async fn wait_for_refusals(&self, count: usize) {
         let refused = &self.peer_port.refused;
-        let end = tokio::time::Instant::now() + Duration::from_secs(20);
-        while refused.load(Ordering::Relaxed) < count {
-            assert!(tokio::time::Instant::now() < end, "no member has called the attacker");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        eventually("calls of the members", async || refused.load(Ordering::Relaxed) >= count).await;
     }
 
     pub async fn connect(&self, to: usize) -> PeerClient<Channel> {
@@ -192,11 +189,10 @@ impl Attacker {
         sender
     }
 
-    /// Sends frames to all other members for `duration`. Opens new streams all the time, because a
-    /// member could refuse the first one and accept a later one.
-    pub async fn send_repeatedly(&self, from: u64, duration: Duration, frame: impl Fn(usize) -> Frame) {
-        let end = tokio::time::Instant::now() + duration;
-        while tokio::time::Instant::now() < end {
+    /// Sends frames to all other members. Each round opens new streams, because a member could
+    /// refuse the first one and accept a later one. A round takes at least 60 ms for each member.
+    pub async fn send_repeatedly(&self, from: u64, rounds: usize, frame: impl Fn(usize) -> Frame) {
+        for _ in 0..rounds {
             for to in (0..self.members.len()).filter(|to| self.members[*to].0 != from) {
                 let stream = self.open_stream(to, from).await;
                 for _ in 0..3 {

@@ -14,7 +14,7 @@ use quorate::internals::storage::DataDir;
 use quorate::internals::transport::MemberKey;
 use std::collections::BTreeMap;
 use tokio::net::TcpListener;
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Falsifies the report for the member with this ID. Before that, it is the member's own report.
@@ -45,14 +45,14 @@ pub struct ByzantineFollower {
 
 impl ByzantineFollower {
     /// Replaces a stopped member: listens on its peer port.
-    pub async fn replace(cluster: &Cluster, at: usize, falsify: Falsify) -> AbortHandle {
+    pub async fn replace(cluster: &Cluster, at: usize, falsify: Falsify) -> JoinHandle<()> {
         let peer_urls = cluster.members.iter().map(|member| (member.id, member.peer_url())).collect();
         let replaced = &cluster.members[at];
         let listener = TcpListener::bind(("127.0.0.1", replaced.peer_port())).await.unwrap();
         let data_dir = DataDir::open(&replaced.config.data_dir()).unwrap();
         let key = MemberKey::new(&data_dir.identity().unwrap().unwrap().key.0);
         let follower = Self { id: replaced.id, cluster: cluster.id, falsify, peer_urls, key };
-        tokio::spawn(serve(listener, follower)).abort_handle()
+        tokio::spawn(serve(listener, follower))
     }
 }
 

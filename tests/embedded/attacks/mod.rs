@@ -4,7 +4,9 @@
 mod attacker;
 mod byzantine;
 
+use crate::default_election_timeout;
 use crate::support::cluster::Cluster;
+use crate::support::wait::wait_for;
 use attacker::{Attacker, forward, frame, with_status};
 use byzantine::ByzantineFollower;
 use prost::Message as _;
@@ -17,10 +19,13 @@ use quorate::internals::proto::state::{Record, Tail, record};
 use quorate::internals::replica::{LogPosition, State};
 use quorate::internals::store::{ClusterTime, Command, HistoryLimits, Key};
 use raft::eraftpb::{self, MessageType, Snapshot};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Rounds of [`Attacker::send_repeatedly`] that last for several heartbeats.
+const ROUNDS: usize = 5;
 
 /// The member IDs that the attacker claims to have: an unknown one, and the one of a real member.
 fn claimed_ids(cluster: &Cluster) -> [u64; 2] {
@@ -44,7 +49,7 @@ async fn append(cluster: &Cluster, attacker: &Attacker, data: Vec<u8>) {
         let data = data.clone().into();
         let entry = eraftpb::Entry { term: term + 5, index: index + 1, data, ..Default::default() };
         attacker
-            .send_repeatedly(from, SECOND, |to| {
+            .send_repeatedly(from, ROUNDS, |to| {
                 let mut message = attacker.message(MessageType::MsgAppend, to, from);
                 (message.term, message.log_term, message.index) = (term + 5, term, index);
                 message.commit = index + 1;
@@ -68,7 +73,7 @@ async fn an_attacker_cannot_append_to_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_log_entry_does_not_stop_a_member() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, default_election_timeout).await;
     let attacker = Attacker::new(&cluster).await;
     append(&cluster, &attacker, vec![0xff; 3]).await;
     cluster.check("the attack").await;
@@ -90,8 +95,7 @@ async fn an_attacker_receives_no_snapshot() {
     };
     let add = Request { number: 1, body: Some(Body::Change(change)) };
     let add = || forward(Batch { session: 9, requests: vec![add.clone()], ..Batch::default() });
-    let started = Instant::now();
-    while started.elapsed() < 5 * SECOND && *attacker.peer_port.snapshot_records.lock().unwrap() == 0 {
+    for _ in 0..20 {
         let stream = attacker.open_stream(leader, attacker::ID).await;
         let _ = stream.send(add()).await;
         tokio::time::sleep(SECOND / 5).await;
@@ -160,7 +164,7 @@ async fn send_heartbeats(cluster: &Cluster, attacker: &Attacker, from: u64, stat
     let (index, term) = cluster.position();
     let status = LeaderStatus { term: term + 5, ..status };
     attacker
-        .send_repeatedly(from, SECOND, |to| {
+        .send_repeatedly(from, ROUNDS, |to| {
             let mut message = attacker.message(MessageType::MsgHeartbeat, to, from);
             (message.term, message.commit) = (term + 5, index);
             with_status(frame(&[message]), status.clone())
@@ -170,7 +174,7 @@ async fn send_heartbeats(cluster: &Cluster, attacker: &Attacker, from: u64, stat
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_false_digest_raises_no_alarm() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, default_election_timeout).await;
     let attacker = Attacker::new(&cluster).await;
     for from in claimed_ids(&cluster) {
         let status =
@@ -184,7 +188,7 @@ async fn a_false_digest_raises_no_alarm() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_attacker_cannot_advance_the_cluster_time() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, default_election_timeout).await;
     let attacker = Attacker::new(&cluster).await;
     let day = Duration::from_secs(86_400);
     cluster.handle(0).set("/lease", "kept", Some(day)).await.unwrap();
@@ -211,7 +215,7 @@ async fn requests_that_an_attacker_forwards_are_not_applied() {
     let remove = Request { number: 2, body: Some(Body::Change(change)) };
     let batch = Batch { session: 9, requests: vec![write("/k", "forged"), remove], ..Batch::default() };
     for from in [attacker::ID, follower] {
-        attacker.send_repeatedly(from, SECOND, |_| forward(batch.clone())).await;
+        attacker.send_repeatedly(from, ROUNDS, |_| forward(batch.clone())).await;
     }
     cluster.check("the attack").await;
     assert_eq!(cluster.values("/k").await, vec![None; 3]);
@@ -291,7 +295,7 @@ async fn status_of(port: u16, request: &str) -> String {
     let head = format!("{request}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
+    wait_for("the response", stream.read_to_string(&mut response)).await.unwrap();
     response.split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
@@ -300,32 +304,21 @@ async fn vote_requests_of_an_attacker_do_not_depose_the_leader() {
     let cluster = Cluster::start(3).await;
     let attacker = Attacker::new(&cluster).await;
     for from in claimed_ids(&cluster) {
-        // A busy machine may cause an election too, but not during each of three attacks.
-        for attempts_left in (0..3).rev() {
-            let (_, term) = cluster.position();
-            let attack = attacker.send_repeatedly(from, 3 * SECOND, |to| {
-                let mut message = attacker.message(MessageType::MsgRequestVote, to, from);
-                (message.term, message.log_term, message.index) = (term + 50, 1, 1);
-                message.set_context(b"CampaignTransfer".to_vec().into());
-                frame(&[message])
-            });
-            let writes = async {
-                let mut slowest = Duration::ZERO;
-                for _ in 0..10 {
-                    let started = Instant::now();
-                    cluster.handle(0).set("/k", "v", None).await.expect("writes succeed during the attack");
-                    slowest = slowest.max(started.elapsed());
-                    tokio::time::sleep(SECOND / 5).await;
-                }
-                slowest
-            };
-            let ((), slowest) = tokio::join!(attack, writes);
-            let new_term = cluster.position().1;
-            if new_term == term && slowest < SECOND {
-                break;
+        let (_, term) = cluster.position();
+        let attack = attacker.send_repeatedly(from, 3 * ROUNDS, |to| {
+            let mut message = attacker.message(MessageType::MsgRequestVote, to, from);
+            (message.term, message.log_term, message.index) = (term + 50, 1, 1);
+            message.set_context(b"CampaignTransfer".to_vec().into());
+            frame(&[message])
+        });
+        let writes = async {
+            for _ in 0..10 {
+                cluster.handle(0).set("/k", "v", None).await.expect("writes succeed during the attack");
+                tokio::time::sleep(SECOND / 5).await;
             }
-            assert!(attempts_left > 0, "a write took {slowest:?}, and the term {term} is now {new_term}");
-        }
+        };
+        tokio::join!(attack, writes);
+        assert_eq!(cluster.position().1, term, "there was an election");
         cluster.handle(0).read(Consistency::Linearizable).await.unwrap();
     }
 }
@@ -339,11 +332,11 @@ async fn an_attacker_cannot_move_a_member() {
     let moved = cluster.members[2].id;
     cluster.stop(2).await;
     attacker.pose_as(moved);
-    attacker.send_repeatedly(moved, 4 * SECOND, |_| frame(&[])).await;
+    attacker.send_repeatedly(moved, 6 * ROUNDS, |_| frame(&[])).await;
     let listener =
         tokio::net::TcpListener::bind(("127.0.0.1", cluster.members[2].peer_port())).await.unwrap();
     let old_address = tokio::spawn(attacker::serve(listener, attacker.peer_port.clone()));
-    attacker.send_repeatedly(moved, 4 * SECOND, |_| frame(&[])).await;
+    attacker.send_repeatedly(moved, 6 * ROUNDS, |_| frame(&[])).await;
     assert_eq!(attacker.peer_port.messages.lock().unwrap().len(), 0, "the attacker received messages");
     let listed = cluster.handle(0).summary().members[&moved].peer_urls.clone();
     assert_eq!(listed, [cluster.members[2].peer_url()]);
@@ -358,7 +351,7 @@ async fn an_attacker_cannot_move_a_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn false_reports_suspend_a_member_only_until_a_correct_member_answers() {
     for falsify in [byzantine::report_removal, byzantine::report_different_state] {
-        let mut cluster = Cluster::start(3).await;
+        let mut cluster = Cluster::start_with(3, default_election_timeout).await;
         cluster.stop(2).await;
         cluster.stop(1).await;
         let _follower = ByzantineFollower::replace(&cluster, 2, falsify).await;
@@ -372,12 +365,13 @@ async fn false_reports_suspend_a_member_only_until_a_correct_member_answers() {
 /// temporary.
 #[tokio::test(flavor = "multi_thread")]
 async fn false_reports_in_a_cluster_of_two_do_not_prevent_a_restart() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, default_election_timeout).await;
     cluster.stop(1).await;
     let follower = ByzantineFollower::replace(&cluster, 1, byzantine::report_different_state).await;
     cluster.wait_for_alarm(0).await;
     cluster.stop(0).await;
     follower.abort();
+    let _ = follower.await;
     cluster.start_again(0).await;
     cluster.start_again(1).await;
     cluster.check("the restart of both members").await;

@@ -1,6 +1,6 @@
 //! Requests that a web page sends through the browser of a user.
 
-use super::{Server, body, status};
+use super::{Server, body, long_timeouts, status};
 use quorate::internals::frontend::ServeConfig;
 
 /// Sends a form, or a request without a body, with these headers.
@@ -17,7 +17,7 @@ async fn send(server: &Server, method: &str, path: &str, headers: &str) -> Strin
 
 #[tokio::test]
 async fn a_page_of_another_site_cannot_change_anything() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     server.send("PUT", "/v2/keys/k", "value=original").await;
     let before = body(&server.get("/v2/keys?recursive=true").await).to_owned();
     let host = format!("Host: {}\r\n", server.address);
@@ -49,7 +49,7 @@ async fn a_page_of_another_site_cannot_change_anything() {
 /// Browsers send no header about the page with `<img referrerpolicy="no-referrer" src="http://10.0.0.1:4001/new">`.
 #[tokio::test]
 async fn an_image_in_a_page_cannot_create_a_discovery_token() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let browser = format!("Host: {}\r\nUser-Agent: Mozilla/5.0", server.address);
     for method in ["GET", "HEAD"] {
         let response = send(&server, method, "/new", &browser).await;
@@ -62,7 +62,7 @@ async fn an_image_in_a_page_cannot_create_a_discovery_token() {
 
 #[tokio::test]
 async fn a_page_cannot_use_its_own_host_name_for_a_member() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let rebound = "Host: evil.example:4001\r\nOrigin: http://evil.example:4001";
     let without_origin = "Host: evil.example:4001\r\nUser-Agent: Mozilla/5.0";
     for headers in [rebound, without_origin] {
@@ -80,7 +80,7 @@ async fn a_page_cannot_use_its_own_host_name_for_a_member() {
 #[tokio::test]
 async fn the_web_page() {
     let client_urls = vec!["http://n2.example:4001".to_owned(), "http://[fd00::1]:4001".to_owned()];
-    let server = Server::start(ServeConfig { client_urls, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { client_urls, ..long_timeouts() }).await;
     let host = format!("Host: {}", server.address);
     let browser = format!("{host}\r\nUser-Agent: Mozilla/5.0\r\nAccept: text/html,*/*;q=0.8");
     let page = send(&server, "GET", "/", &browser).await;
@@ -105,7 +105,7 @@ async fn the_web_page() {
 async fn the_page_of_another_member_may_read() {
     for cors in [vec![], vec!["https://ui.example".to_owned()]] {
         let client_urls = vec!["http://127.0.0.1:4002".to_owned()];
-        let server = Server::start(ServeConfig { client_urls, cors, ..ServeConfig::default() }).await;
+        let server = Server::start(ServeConfig { client_urls, cors, ..long_timeouts() }).await;
         for (origin, allowed) in [
             ("http://127.0.0.1:4002", true),
             ("http://localhost:4002", true),

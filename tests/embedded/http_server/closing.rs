@@ -1,6 +1,7 @@
 //! Connections that are unused for a long time, or that the client closes during a request.
 
-use super::{Server, TIMEOUT, get_request, read_to_end, read_until, status, wait_until};
+use super::{Server, get_request, long_timeouts, read_to_end, read_until, status};
+use crate::support::wait::eventually;
 use quorate::internals::frontend::ServeConfig;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
@@ -18,13 +19,13 @@ const WATCHES: [&str; 7] = [
 
 #[tokio::test]
 async fn a_watch_ends_when_the_client_closes_the_connection_or_finishes_sending() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     for request in WATCHES {
         for pipelined in ["", "GET /v2/keys/k HTTP/1.1\r\nHo"] {
             for finish_only in [false, true] {
                 let mut client = server.connect().await;
                 client.write_all(request.as_bytes()).await.unwrap();
-                wait_until(|| server.member.watchers() == 1).await;
+                server.member.wait_for_watchers(1).await;
                 client.write_all(pipelined.as_bytes()).await.unwrap();
                 if finish_only {
                     client.shutdown().await.unwrap();
@@ -32,7 +33,7 @@ async fn a_watch_ends_when_the_client_closes_the_connection_or_finishes_sending(
                 } else {
                     drop(client);
                 }
-                wait_until(|| server.member.watchers() == 0).await;
+                server.member.wait_for_watchers(0).await;
             }
         }
     }
@@ -40,7 +41,7 @@ async fn a_watch_ends_when_the_client_closes_the_connection_or_finishes_sending(
 
 #[tokio::test]
 async fn a_client_that_finished_sending_gets_past_events() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     server.send("PUT", "/v2/keys/k", "value=past").await;
     for request in WATCHES {
         let mut client = server.connect().await;
@@ -56,31 +57,36 @@ async fn a_client_that_finished_sending_gets_past_events() {
 async fn a_connection_can_be_opened_long_before_its_first_request() {
     let header_timeout = Duration::from_millis(100);
     let idle_timeout = Duration::from_millis(200);
-    let server = Server::start(ServeConfig { header_timeout, idle_timeout, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { header_timeout, idle_timeout, ..long_timeouts() }).await;
     let mut client = server.connect().await;
     tokio::time::sleep(3 * idle_timeout).await;
     client.write_all(get_request("/version").as_bytes()).await.unwrap();
     read_until(&mut client, "2.3.8").await;
     let mut slow = server.connect().await;
     tokio::time::sleep(2 * header_timeout).await;
-    slow.write_all(b"GET /vers").await.unwrap();
     let started = Instant::now();
+    slow.write_all(b"GET /vers").await.unwrap();
     assert_eq!(read_to_end(&mut slow).await, "");
-    assert!((header_timeout / 2..TIMEOUT / 2).contains(&started.elapsed()));
+    assert!(started.elapsed() >= header_timeout);
 }
 
 #[tokio::test]
 async fn unused_connections_make_room_for_others() {
     let header_timeout = Duration::from_millis(300);
-    let config = ServeConfig { max_connections: 3, header_timeout, ..ServeConfig::default() };
+    let config = ServeConfig { max_connections: 3, header_timeout, ..long_timeouts() };
     let server = Server::start(config).await;
     let mut used = server.connect().await;
     used.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
-    wait_until(|| server.member.watchers() == 1).await;
+    server.member.wait_for_watchers(1).await;
+    let started = Instant::now();
     let (mut oldest, mut second) = (server.connect_from(2).await, server.connect_from(2).await);
-    assert_eq!(status(&server.get("/version").await), "503", "new connections keep their slots for a while");
-    tokio::time::sleep(2 * header_timeout).await;
-    assert_eq!(status(&server.get("/version").await), "200");
+    eventually("a slot", async || {
+        let response = server.get("/version").await;
+        assert!(matches!(status(&response), "200" | "503"), "{response}");
+        status(&response) == "200"
+    })
+    .await;
+    assert!(started.elapsed() >= header_timeout, "new connections keep their slots for a while");
     assert_eq!(read_to_end(&mut oldest).await, "");
     second.write_all(get_request("/version").as_bytes()).await.unwrap();
     read_until(&mut second, "2.3.8").await;
@@ -90,7 +96,7 @@ async fn unused_connections_make_room_for_others() {
 /// Some clients send the head and the body separately, and a body even if the server ignores it.
 #[tokio::test]
 async fn a_connection_stays_open_after_a_late_body_that_is_ignored() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut client = server.connect().await;
     for request in [
         "GET /v2/keys/k",
@@ -117,7 +123,7 @@ async fn a_connection_stays_open_after_a_late_body_that_is_ignored() {
 #[tokio::test]
 async fn a_connection_stays_open_after_large_requests_and_responses() {
     const VERSION_END: &str = "\"etcdcluster\":\"2.3.0\"}";
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut client = server.connect().await;
     let value = "x".repeat(60_000);
     let form = "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 60006";

@@ -1,10 +1,10 @@
 //! All endpoints except `/v2/keys`.
 
-use super::{Server, body, status};
-use quorate::internals::frontend::ServeConfig;
+use super::{Server, body, long_timeouts, status};
+use crate::support::wait::eventually;
 
 async fn server() -> Server {
-    Server::start(ServeConfig::default()).await
+    Server::start(long_timeouts()).await
 }
 
 #[tokio::test]
@@ -72,22 +72,25 @@ async fn the_version_is_only_that_of_etcd() {
 
 #[tokio::test]
 async fn only_a_leader_has_statistics_of_followers_and_is_named_as_leader() {
-    let mut server = Server::first_of(2, ServeConfig::default(), |_| {}).await;
+    let mut server = Server::first_of(2, long_timeouts(), |_| {}).await;
     server.member.start_others().await;
     let id = server.member.status().id;
     let (other, other_id) =
         server.member.servers.last().map(|other| (other.handle(), other.handle().status().id)).unwrap();
-    super::wait_until(|| {
-        other.move_leader(id).unwrap();
-        server.member.status().leader == id
-    })
-    .await;
     assert_eq!(status(&server.send("PUT", "/v2/keys/k", "value=1").await), "201");
     let json = |response: String| serde_json::from_str::<serde_json::Value>(body(&response)).unwrap();
-    let leader = json(server.get("/v2/stats/leader").await);
+    let leader = eventually("a leader with statistics of its follower", async || {
+        other.move_leader(id).unwrap();
+        let leader = json(server.get("/v2/stats/leader").await);
+        let has_counts = leader["followers"][format!("{other_id:x}")]["counts"]["success"].is_u64();
+        if has_counts { Ok(leader) } else { Err(leader) }
+    })
+    .await;
     assert_eq!(leader["leader"], format!("{id:x}"));
-    assert!(leader["followers"][format!("{other_id:x}")]["counts"]["success"].is_u64(), "{leader}");
-    assert!(json(server.get("/v2/stats/self").await)["sendAppendRequestCnt"].as_u64() > Some(0));
+    eventually("a counted append", async || {
+        json(server.get("/v2/stats/self").await)["sendAppendRequestCnt"].as_u64() > Some(0)
+    })
+    .await;
 
     server.member.lose_quorum().await;
     let follower = server.get("/v2/stats/leader").await;

@@ -1,13 +1,13 @@
 //! Extensions of the etcd API.
 
-use super::{Server, body, get_request, read_to_end, read_until, status, unchunked, wait_until};
+use super::{Server, body, get_request, long_timeouts, read_to_end, read_until, status, unchunked};
 use quorate::internals::frontend::ServeConfig;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 
 async fn server() -> Server {
-    Server::start(ServeConfig::default()).await
+    Server::start(long_timeouts()).await
 }
 
 fn header<'a>(response: &'a str, name: &str) -> Option<&'a str> {
@@ -27,7 +27,7 @@ async fn a_timeout_response_contains_the_current_index() {
     }
     let started = Instant::now();
     let response = server.get("/v2/keys/k?wait=true&waitTimeout=0.2").await;
-    assert!((200..2000).contains(&started.elapsed().as_millis()));
+    assert!(started.elapsed() >= Duration::from_millis(200));
     assert_eq!((status(&response), body(&response)), ("200", "{\"action\":\"timeout\",\"index\":5}\n"));
     assert_eq!(index(&response), 5);
     assert_eq!(header(&response, "Content-Type"), Some("application/json"));
@@ -43,44 +43,56 @@ async fn a_timeout_response_contains_the_current_index() {
 async fn a_long_poll_with_a_timeout_returns_the_index_at_its_end() {
     let server = server().await;
     let mut waiter = server.connect().await;
-    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
-    wait_until(|| server.member.watchers() == 1).await;
+    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=600").as_bytes()).await.unwrap();
+    server.member.wait_for_watchers(1).await;
     server.send("PUT", "/v2/keys/other", "value=1").await;
     server.send("PUT", "/v2/keys/k", "value=1").await;
     let response = read_until(&mut waiter, "}}\n").await;
     assert!(index(&response) == 2 && response.contains("\"modifiedIndex\":2"), "{response}");
     assert!(header(&response, "Content-Length").is_some(), "the response is sent as a whole");
     // A disconnect removes the watcher, even if the response head was not sent yet.
-    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
-    wait_until(|| server.member.watchers() == 1).await;
+    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=600").as_bytes()).await.unwrap();
+    server.member.wait_for_watchers(1).await;
     drop(waiter);
-    wait_until(|| server.member.watchers() == 0).await;
+    server.member.wait_for_watchers(0).await;
 }
 
 #[tokio::test]
 async fn errors_end_a_long_poll_with_a_timeout() {
     let mut server = server().await;
     let mut waiter = server.connect().await;
-    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
-    wait_until(|| server.member.watchers() == 1).await;
+    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=600").as_bytes()).await.unwrap();
+    server.member.wait_for_watchers(1).await;
     server.member.lose_events();
     let response = read_until(&mut waiter, "}\n").await;
     assert!(status(&response) == "400" && body(&response).starts_with("{\"errorCode\":401,"), "{response}");
     let mut waiter = server.connect().await;
-    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
-    wait_until(|| server.member.watchers() == 1).await;
-    let started = Instant::now();
+    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=600").as_bytes()).await.unwrap();
+    server.member.wait_for_watchers(1).await;
     server.shutdown.take().unwrap().send(()).unwrap();
     let response = read_to_end(&mut waiter).await;
     assert!(status(&response) == "500" && response.contains("server stopped"), "{response}");
-    assert!(started.elapsed() < ServeConfig::default().shutdown_grace);
 }
 
 #[tokio::test]
 async fn a_stream_can_have_a_timeout() {
     let server = server().await;
+    let written = server.send("PUT", "/v2/keys/a", "value=1").await;
+    server.send("PUT", "/v2/keys/other", "value=1").await;
+    let response = server.get("/v2/keys/a?wait=true&stream=true&waitIndex=1&waitTimeout=0.2").await;
+    assert_eq!(unchunked(&response), body(&written).to_owned() + "{\"action\":\"timeout\",\"index\":2}\n");
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_watches_wait_for_new_events_until_their_timeout_and_no_longer() {
+    let server = server().await;
+    let started = Instant::now();
+    assert_eq!(status(&server.get("/v2/keys/k?wait=true&waitTimeout=0.2").await), "200");
+    assert!(started.elapsed() < Duration::from_secs(2));
+
     let mut stream = server.connect().await;
-    let request = "GET /v2/keys/?wait=true&stream=true&recursive=true&waitTimeout=0.4 HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n";
+    let request = "GET /v2/keys/?wait=true&stream=true&recursive=true&waitTimeout=1 HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
     let head = read_until(&mut stream, "\r\n\r\n").await;
     server.send("PUT", "/v2/keys/a", "value=1").await;
@@ -116,14 +128,14 @@ async fn the_index_at_the_end_of_a_long_poll_is_a_trailer() {
 #[tokio::test]
 async fn keys_only() {
     let server = server().await;
-    server.send("PUT", "/v2/keys/d/a?ttl=100", "value=secret").await;
+    server.send("PUT", "/v2/keys/d/a?ttl=10000", "value=secret").await;
     let file = server.get("/v2/keys/d/a?keysOnly=true").await;
     let listing = server.get("/v2/keys/?keysOnly=true&recursive=true").await;
     for response in [&file, &listing] {
         assert!(
             !response.contains("value")
                 && response.contains("\"key\":\"/d/a\"")
-                && response.contains("\"ttl\":100")
+                && response.contains("\"ttl\":")
         );
         serde_json::from_str::<Value>(body(response)).unwrap();
     }
@@ -233,7 +245,7 @@ async fn the_size_of_a_page_is_limited() {
 
 #[tokio::test]
 async fn server_sent_events() {
-    let config = ServeConfig { cors: vec!["*".into()], ..ServeConfig::default() };
+    let config = ServeConfig { cors: vec!["*".into()], ..long_timeouts() };
     let server = Server::start(config).await;
     server.send("PUT", "/v2/keys/d/a", "value=1").await;
     let open = |more: &str, query: &str| {
@@ -288,7 +300,7 @@ async fn a_large_server_sent_event() {
 
 #[tokio::test]
 async fn errors_of_server_sent_events() {
-    let server = Server::start(ServeConfig { cors: vec!["*".into()], ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { cors: vec!["*".into()], ..long_timeouts() }).await;
     for value in 0..150 {
         server.send("PUT", "/v2/keys/k", &format!("value={value}")).await;
     }
@@ -334,7 +346,7 @@ async fn errors_of_server_sent_events() {
 /// Keep-alive messages contain the current index, so that a reconnect does not need old events.
 #[tokio::test]
 async fn an_idle_event_stream_sends_keep_alive_messages() {
-    let config = ServeConfig { keep_alive: Duration::from_millis(50), ..ServeConfig::default() };
+    let config = ServeConfig { keep_alive: Duration::from_millis(50), ..long_timeouts() };
     let server = Server::start(config).await;
     let mut stream = server.connect().await;
     let request = "GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\nAccept: text/event-stream\r\n\r\n";
@@ -368,7 +380,8 @@ async fn hidden_nodes_are_listed_on_request() {
 #[tokio::test]
 async fn the_nodes_that_expire_next() {
     let server = server().await;
-    for (key, ttl) in [("a/slow", "200"), ("a/fast", "100"), ("permanent", ""), ("b", "150"), ("a/_h", "50")]
+    for (key, ttl) in
+        [("a/slow", "20000"), ("a/fast", "10000"), ("permanent", ""), ("b", "15000"), ("a/_h", "5000")]
     {
         server.send("PUT", &format!("/v2/keys/{key}"), &format!("value=1&ttl={ttl}")).await;
     }
@@ -382,12 +395,12 @@ async fn the_nodes_that_expire_next() {
         let listing: Value = serde_json::from_str(body(&response)).unwrap();
         let nodes = listing["node"]["nodes"].as_array().unwrap();
         assert_eq!(nodes.iter().map(|node| &node["key"]).collect::<Vec<_>>(), expected, "{path}");
-        assert!(nodes.iter().all(|node| node["ttl"].as_u64() > Some(90)), "{response}");
+        assert!(nodes.iter().all(|node| node["ttl"].as_u64() > Some(9_000)), "{response}");
     }
     // The JSON of a value can be six times as long as the value.
     let value = "%01".repeat(20_000);
     for number in 0..20 {
-        server.send("PUT", &format!("/v2/keys/large/{number}"), &format!("ttl=100&value={value}")).await;
+        server.send("PUT", &format!("/v2/keys/large/{number}"), &format!("ttl=10000&value={value}")).await;
     }
     let large = server.get("/v2/keys/large?expiring=true").await;
     assert!((1 << 20..1_300_000).contains(&large.len()), "{} bytes", large.len());

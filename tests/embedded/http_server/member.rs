@@ -1,7 +1,10 @@
 //! The real member behind the HTTP server of a test.
 
+use crate::default_election_timeout;
 use crate::support::cluster::configs;
+use crate::support::wait::{eventually, wait_for, wait_until};
 use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use quorate::internals::member::Handle;
 use quorate::{Config, Server};
 use std::ops::Deref;
@@ -24,13 +27,17 @@ impl Member {
     pub async fn first_of(size: usize, client_url: &str, adjust: impl FnOnce(&mut Config)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut waiting = configs(dir.path(), size);
+        if size > 1 {
+            // The tests use several members to see what happens without a quorum.
+            waiting.iter_mut().for_each(default_election_timeout);
+        }
         let mut config = waiting.remove(0);
         config.advertise_client_urls = vec![client_url.parse().unwrap()];
         config.history_events = HISTORY_EVENTS;
         adjust(&mut config);
         let server = Server::start(config).await.unwrap();
         if size == 1 {
-            server.ready().await.unwrap();
+            wait_for("a ready member", server.ready()).await.unwrap();
         }
         Self { handle: server.handle(), servers: vec![server], waiting, _dir: dir }
     }
@@ -40,7 +47,7 @@ impl Member {
             self.servers.push(Server::start(config).await.unwrap());
         }
         for server in &self.servers {
-            server.ready().await.unwrap();
+            wait_for("a ready member", server.ready()).await.unwrap();
         }
     }
 
@@ -48,19 +55,20 @@ impl Member {
         for server in self.servers.drain(1..) {
             server.shutdown().await.unwrap();
         }
-        super::wait_until(|| self.status().leader == 0).await;
+        eventually("the loss of the leader", async || self.status().leader == 0).await;
+    }
+
+    pub async fn wait_for_watchers(&self, count: usize) {
+        eventually(&format!("{count} watchers"), async || self.watchers() == count).await;
     }
 
     /// Makes all watchers miss more events than the history has. They cannot catch up meanwhile,
     /// because this function blocks the only thread of the test's runtime.
     pub fn lose_events(&self) {
         self.interrupt_watches();
-        for _ in 0..2 * HISTORY_EVENTS {
-            let mut write = std::pin::pin!(tokio::task::coop::unconstrained(self.set("/lost", "", None)));
-            while write.as_mut().now_or_never().transpose().unwrap().is_none() {
-                std::thread::yield_now();
-            }
-        }
+        let writes = try_join_all((0..2 * HISTORY_EVENTS).map(|_| self.set("/lost", "", None)));
+        let mut writes = std::pin::pin!(tokio::task::coop::unconstrained(writes));
+        wait_until("the writes", || writes.as_mut().now_or_never()).unwrap();
     }
 }
 

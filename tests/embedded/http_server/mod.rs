@@ -12,20 +12,32 @@ mod reports;
 mod rights;
 mod tls;
 
-use futures_util::future::join_all;
+use crate::support::wait::{HANG, eventually, wait_for};
+use futures_util::future::{join_all, select_all};
 use member::Member;
 use quorate::Config;
 use quorate::internals::frontend::{ServeConfig, serve};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// Upper bound of every wait in these tests.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeouts that are longer than every wait. A test fails if it depends on one of them.
+fn long_timeouts() -> ServeConfig {
+    let long = 2 * HANG;
+    ServeConfig {
+        header_timeout: long,
+        body_timeout: long,
+        idle_timeout: long,
+        write_stall_timeout: long,
+        request_timeout: long,
+        shutdown_grace: long,
+        ..ServeConfig::default()
+    }
+}
 
 struct Server {
     address: SocketAddr,
@@ -64,7 +76,7 @@ impl Server {
     /// Sends bytes and reads until the server closes the connection.
     async fn exchange(&self, request: impl AsRef<[u8]>) -> String {
         let mut stream = self.connect().await;
-        stream.write_all(request.as_ref()).await.unwrap();
+        _ = stream.write_all(request.as_ref()).await; // fails if the server responds and closes early
         read_to_end(&mut stream).await
     }
 
@@ -92,7 +104,7 @@ async fn read_to_end(stream: &mut TcpStream) -> String {
             received.extend_from_slice(&chunk[..len]);
         }
     };
-    tokio::time::timeout(TIMEOUT, read).await.expect("the server did not close the connection");
+    wait_for("the end of the connection", read).await;
     String::from_utf8_lossy(&received).into_owned()
 }
 
@@ -107,16 +119,8 @@ async fn read_until(stream: &mut TcpStream, text: &str) -> String {
             received.push_str(&String::from_utf8_lossy(&chunk[..len]));
         }
     };
-    tokio::time::timeout(TIMEOUT, read).await.expect("the server did not send the text");
+    wait_for(&format!("the text {text:?}"), read).await;
     received
-}
-
-async fn wait_until(condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "the condition is still false");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 fn status(response: &str) -> &str {
@@ -148,7 +152,7 @@ fn get_request(path: &str) -> String {
 
 #[tokio::test]
 async fn pipelined_requests_get_responses_in_order() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut requests = String::new();
     for value in 0..20 {
         write!(requests, "PUT /v2/keys/k?value={value} HTTP/1.1\r\nHost: m\r\n\r\n").unwrap();
@@ -167,16 +171,17 @@ async fn pipelined_requests_get_responses_in_order() {
 async fn a_slow_client_is_disconnected() {
     let header_timeout = Duration::from_millis(200);
     let body_timeout = Duration::from_millis(200);
-    let server = Server::start(ServeConfig { header_timeout, body_timeout, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { header_timeout, body_timeout, ..long_timeouts() }).await;
     let mut slow_head = server.connect().await;
-    let started = Instant::now();
-    for byte in "GET /v2/keys/an-endless-head".bytes().cycle() {
-        if slow_head.write_all(&[byte]).await.is_err() {
-            break;
+    let trickle = async {
+        for byte in "GET /v2/keys/an-endless-head".bytes().cycle() {
+            if slow_head.write_all(&[byte]).await.is_err() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        assert!(started.elapsed() < TIMEOUT);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    };
+    wait_for("the end of the connection", trickle).await;
     let mut slow_body = server.connect().await;
     let head = "PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 9\r\n\r\nva";
     slow_body.write_all(head.as_bytes()).await.unwrap();
@@ -188,7 +193,7 @@ async fn a_slow_client_is_disconnected() {
 
 #[tokio::test]
 async fn sizes_are_limited() {
-    let server = Server::start(ServeConfig { max_body_bytes: 1000, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { max_body_bytes: 1000, ..long_timeouts() }).await;
     let fits = format!("value={}", "x".repeat(994));
     assert_eq!(status(&server.send("PUT", "/v2/keys/k", &fits).await), "201");
     let response = server.send("PUT", "/v2/keys/k", &(fits + "x")).await;
@@ -217,21 +222,18 @@ async fn sizes_are_limited() {
 
 #[tokio::test]
 async fn the_number_of_connections_is_limited() {
-    let server = Server::start(ServeConfig { max_connections: 1, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { max_connections: 1, ..long_timeouts() }).await;
     let mut first = server.connect().await;
     first.write_all(get_request("/version").as_bytes()).await.unwrap();
     read_until(&mut first, "2.3.8").await;
     assert_eq!(status(&read_to_end(&mut server.connect().await).await), "503");
     drop(first);
-    let started = Instant::now();
-    while status(&server.get("/version").await) != "200" {
-        assert!(started.elapsed() < TIMEOUT);
-    }
+    eventually("a free slot", async || status(&server.get("/version").await) == "200").await;
 }
 
 #[tokio::test]
 async fn a_long_poll_sends_its_head_first_and_ends_after_one_event() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut waiter = server.connect().await;
     waiter.write_all(get_request("/v2/keys/d?wait=true&recursive=true").as_bytes()).await.unwrap();
     let head = read_until(&mut waiter, "\r\n\r\n").await;
@@ -250,20 +252,20 @@ async fn a_long_poll_sends_its_head_first_and_ends_after_one_event() {
 
 #[tokio::test]
 async fn the_watcher_is_removed_when_its_client_disconnects() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut waiter = server.connect().await;
     waiter.write_all(get_request("/v2/keys/k?wait=true&stream=true").as_bytes()).await.unwrap();
     read_until(&mut waiter, "\r\n\r\n").await;
     assert_eq!(server.member.watchers(), 1);
     assert!(server.get("/v2/stats/store").await.ends_with("\"watchers\":1}"));
     drop(waiter);
-    wait_until(|| server.member.watchers() == 0).await;
+    server.member.wait_for_watchers(0).await;
     assert!(server.get("/v2/stats/store").await.ends_with("\"watchers\":0}"));
 }
 
 #[tokio::test]
 async fn lost_events_end_a_stream_with_an_error_and_abort_a_long_poll() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     for _ in 0..7 {
         server.send("PUT", "/v2/keys/other", "value=1").await;
     }
@@ -282,7 +284,7 @@ async fn lost_events_end_a_stream_with_an_error_and_abort_a_long_poll() {
 
 #[tokio::test]
 async fn a_shutdown_ends_long_polls_and_idle_connections() {
-    let mut server = Server::start(ServeConfig::default()).await;
+    let mut server = Server::start(long_timeouts()).await;
     let mut idle = server.connect().await;
     idle.write_all(get_request("/version").as_bytes()).await.unwrap();
     read_until(&mut idle, "2.3.8").await;
@@ -292,23 +294,18 @@ async fn a_shutdown_ends_long_polls_and_idle_connections() {
     let mut long_poll = server.connect().await;
     long_poll.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
     read_until(&mut long_poll, "\r\n\r\n").await;
-    let started = Instant::now();
     server.shutdown.take().unwrap().send(()).unwrap();
     assert_eq!(read_to_end(&mut stream).await, "0\r\n\r\n");
     assert_eq!(read_to_end(&mut long_poll).await, "");
     assert_eq!(read_to_end(&mut idle).await, "");
-    tokio::time::timeout(TIMEOUT, &mut server.serving).await.unwrap().unwrap();
-    assert!(
-        started.elapsed() < ServeConfig::default().shutdown_grace,
-        "all connections end before the grace period"
-    );
+    wait_for("a shutdown before the end of the grace period", &mut server.serving).await.unwrap();
     assert_eq!(server.member.watchers(), 0);
     assert!(TcpStream::connect(server.address).await.is_err());
 }
 
 #[tokio::test]
 async fn a_large_listing_is_complete() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let mut expected = Vec::new();
     for dir in 0..20 {
         let keys: Vec<_> = (0..200).map(|file| format!("/l/d{dir:02}/f{file:03}")).collect();
@@ -334,7 +331,7 @@ async fn a_large_listing_is_complete() {
 /// A large value is converted to JSON while it is sent, so its length is unknown.
 #[tokio::test]
 async fn large_values_are_sent_in_chunks_and_others_with_their_length() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     for (length, is_chunked) in [(60_000, false), (300_000, true)] {
         let value = "x".repeat(length);
         let put = server.send("PUT", "/v2/keys/k", &format!("value={value}")).await;
@@ -365,10 +362,10 @@ async fn a_member_without_space_refuses_only_writes() {
         (full_disk, "etcdserver: no space: the disks of the members are nearly full"),
         (|config| config.quota_backend_bytes = 2_000, "etcdserver: mvcc: database space exceeded"),
     ] {
-        let server = Server::first_of(1, ServeConfig::default(), adjust).await;
+        let server = Server::first_of(1, long_timeouts(), adjust).await;
         let value = format!("value={}", "x".repeat(5_000));
         server.send("PUT", "/v2/keys/large", &value).await;
-        wait_until(|| !server.member.status().alarms.is_empty()).await;
+        eventually("an alarm", async || !server.member.status().alarms.is_empty()).await;
         let response = server.send("PUT", "/v2/keys/k", &value).await;
         assert_eq!((status(&response), body(&response)), ("507", &*internal_error(cause)));
         let health = server.get("/health").await;
@@ -381,13 +378,9 @@ async fn a_member_without_space_refuses_only_writes() {
 
 #[tokio::test]
 async fn responses_contain_the_errors_of_the_member() {
-    let mut server = Server::first_of(2, ServeConfig::default(), |_| {}).await;
+    let mut server = Server::first_of(2, long_timeouts(), |_| {}).await;
     server.member.start_others().await;
-    let started = Instant::now();
-    while body(&server.get("/health").await) != "{\"health\":\"true\"}" {
-        assert!(started.elapsed() < TIMEOUT, "the new cluster is still unhealthy");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("health", async || body(&server.get("/health").await) == "{\"health\":\"true\"}").await;
     server.member.lose_quorum().await;
     for cause in ["etcdserver: no leader", "etcdserver: server stopped"] {
         let (write, read, health) = tokio::join!(
@@ -409,11 +402,17 @@ async fn responses_contain_the_errors_of_the_member() {
 #[tokio::test]
 async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
     let check = async |strict_reads| {
-        let config = ServeConfig { strict_reads, ..ServeConfig::default() };
+        let config = ServeConfig { strict_reads, ..long_timeouts() };
         let mut server = Server::first_of(2, config, |_| {}).await;
         server.member.start_others().await;
         assert_eq!(status(&server.send("PUT", "/v2/keys/k", "value=1").await), "201");
-        assert!(!server.get("/v2/keys/k").await.contains("X-Quorate-Stale"), "there is a leader");
+        let mut stale_reads = 0;
+        eventually("a read with a leader", async || {
+            let is_stale = server.get("/v2/keys/k").await.contains("X-Quorate-Stale");
+            stale_reads += u32::from(is_stale);
+            !is_stale
+        })
+        .await;
         server.member.lose_quorum().await;
         let server = &server;
         // Strict reads wait for a leader until their timeout, so they all run at once.
@@ -430,44 +429,40 @@ async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
             },
         ));
         tokio::join!(plain, strict);
-        assert!(server.get("/metrics").await.contains(if strict_reads {
-            "\nquorate_stale_reads_total 0\n"
-        } else {
-            "\nquorate_stale_reads_total 3\n"
-        }));
+        let expected = if strict_reads { 0 } else { stale_reads + 3 };
+        assert!(server.get("/metrics").await.contains(&format!("\nquorate_stale_reads_total {expected}\n")));
     };
     join_all([false, true].map(|strict_reads| Box::pin(check(strict_reads)))).await;
 }
 
 #[tokio::test]
 async fn clients_wait_for_the_urls_of_the_member_and_monitoring_does_not() {
-    let config = ServeConfig {
-        max_held_requests: 2,
-        request_timeout: Duration::from_secs(3),
-        ..ServeConfig::default()
-    };
+    let server = Server::first_of(2, ServeConfig { max_held_requests: 2, ..long_timeouts() }, |_| {}).await;
+    let requests = ["/v2/keys/k", "/v2/members", "/v2/keys/k"].map(|path| Box::pin(server.get(path)));
+    let (refused, _, _held) = select_all(requests).await;
+    assert!(refused.contains("too many requests"), "{refused}");
+    for path in ["/v2/keys/k", "/v2/machines", "/new"] {
+        let response = server.get(path).await;
+        assert_eq!(status(&response), "503", "{path} is one too many: {response}");
+        assert!(response.contains("too many requests"), "{response}");
+    }
+    for path in ["/livez", "/metrics", "/version", "/v2/stats/self"] {
+        eventually(path, async || status(&server.get(path).await) == "200").await;
+    }
+}
+
+#[tokio::test]
+async fn clients_wait_for_the_urls_of_the_member_only_until_the_request_timeout() {
+    let config = ServeConfig { request_timeout: Duration::from_millis(200), ..long_timeouts() };
     let server = Server::first_of(2, config, |_| {}).await;
-    let held = ["/v2/keys/k", "/v2/members"].map(|path| server.get(path));
-    let others = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        for path in ["/v2/keys/k", "/v2/machines", "/new"] {
-            let response = server.get(path).await;
-            assert_eq!(status(&response), "503", "{path} is one too many: {response}");
-            assert!(response.contains("too many requests"), "{response}");
-        }
-        for path in ["/livez", "/metrics", "/version", "/v2/stats/self"] {
-            assert_eq!(status(&server.get(path).await), "200", "{path}");
-        }
-    };
-    let (held, ()) = tokio::join!(join_all(held), others);
+    let held = join_all(["/v2/keys/k", "/v2/members"].map(|path| server.get(path))).await;
     assert_eq!([status(&held[0]), status(&held[1])], ["500", "503"]);
     assert!(held.iter().all(|response| response.contains("etcdserver: no leader")), "{held:?}");
 }
 
 #[tokio::test]
 async fn a_client_that_waits_for_the_urls_of_the_member_is_served_afterwards() {
-    let config = ServeConfig { request_timeout: TIMEOUT, ..ServeConfig::default() };
-    let mut server = Server::first_of(2, config, |_| {}).await;
+    let mut server = Server::first_of(2, long_timeouts(), |_| {}).await;
     let mut client = server.connect().await;
     client.write_all(b"PUT /v2/keys/k?value=1 HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
     server.member.start_others().await;
@@ -476,7 +471,7 @@ async fn a_client_that_waits_for_the_urls_of_the_member_is_served_afterwards() {
 
 #[tokio::test]
 async fn members_register_under_a_discovery_token() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let url = server.get("/new?size=5").await;
     let token = body(&url).strip_prefix("http://m/").expect("the URL contains the requested host").to_owned();
     assert!(token.len() == 32 && token.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')));
@@ -500,7 +495,7 @@ async fn only_configured_origins_are_allowed() {
     let request = "GET /v2/keys HTTP/1.1\r\nHost: m\r\nOrigin: https://a\r\nConnection: close\r\n\r\n";
     let cors = |origins: &[&str]| ServeConfig {
         cors: origins.iter().map(ToString::to_string).collect(),
-        ..ServeConfig::default()
+        ..long_timeouts()
     };
     for (config, expected) in [
         (cors(&[]), None),
@@ -516,7 +511,7 @@ async fn only_configured_origins_are_allowed() {
 
 #[tokio::test]
 async fn one_address_may_use_all_connections_that_others_do_not_need() {
-    let server = Server::start(ServeConfig { max_connections: 8, ..ServeConfig::default() }).await;
+    let server = Server::start(ServeConfig { max_connections: 8, ..long_timeouts() }).await;
     let mut watchers = Vec::new();
     for host in [1, 1, 1, 1, 1, 1, 1, 1, 2] {
         let mut watcher = server.connect_from(host).await;
@@ -529,8 +524,7 @@ async fn one_address_may_use_all_connections_that_others_do_not_need() {
 #[tokio::test]
 async fn malformed_requests_are_rejected() {
     let server =
-        Server::start(ServeConfig { header_timeout: Duration::from_millis(100), ..ServeConfig::default() })
-            .await;
+        Server::start(ServeConfig { header_timeout: Duration::from_millis(100), ..long_timeouts() }).await;
     let head = "GET /v2/keys/a HTTP/1.1\r\nHost: m\r\n";
     for bytes in [
         &b"\0\0\0\0"[..],

@@ -1,7 +1,7 @@
 //! The discovery service: what clients can do with its keys.
 
-use super::{Server, body, status};
-use quorate::internals::frontend::ServeConfig;
+use super::{Server, body, long_timeouts, status};
+use crate::support::wait::HANG;
 use serde_json::Value;
 
 const REGISTRY: &str = "/v2/keys/_etcd/registry";
@@ -19,7 +19,7 @@ async fn node(server: &Server, path: &str) -> Value {
 
 #[tokio::test]
 async fn tokens_cannot_be_listed() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let token = new_token(&server).await;
     for path in [
         "/v2/keys/_etcd/registry",
@@ -47,7 +47,7 @@ async fn tokens_cannot_be_listed() {
 
 #[tokio::test]
 async fn tokens_and_registrations_cannot_be_changed() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let token = new_token(&server).await;
     let registered =
         server.send("PUT", &format!("/{token}/a1?prevExist=false"), "value=m1%3Dhttp://a:1").await;
@@ -98,7 +98,7 @@ async fn tokens_and_registrations_cannot_be_changed() {
 
 #[tokio::test]
 async fn a_token_can_be_created_as_in_etcd() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let key = format!("{REGISTRY}/my-token");
     for size in ["-1", "65", "4000000000", "three", ""] {
         let response = server.send("PUT", &format!("{key}/_config/size"), &format!("value={size}")).await;
@@ -115,11 +115,11 @@ async fn a_token_can_be_created_as_in_etcd() {
 
 #[tokio::test]
 async fn a_token_expires_unless_a_machine_registers() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let token = new_token(&server).await;
     let path = format!("/{token}");
     let ttl = node(&server, &path).await["ttl"].as_u64();
-    assert!(ttl.is_some_and(|ttl| (DAY_SECONDS - 60..=DAY_SECONDS).contains(&ttl)), "{ttl:?}");
+    assert!(ttl.is_some_and(|ttl| (DAY_SECONDS - HANG.as_secs()..=DAY_SECONDS).contains(&ttl)), "{ttl:?}");
     server.send("PUT", &format!("/{token}/a1?prevExist=false"), "value=m1%3Dhttp://a:1").await;
     assert!(node(&server, &path).await["ttl"].is_null(), "a token in use is permanent");
     // etcd takes every event below the token for a registration.
@@ -130,7 +130,7 @@ async fn a_token_expires_unless_a_machine_registers() {
 /// These are the requests of `/health` of the program discovery.etcd.io.
 #[tokio::test]
 async fn only_a_token_for_no_machines_can_be_deleted() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     for (size, deleted, found) in [(0, "200", "404"), (3, "403", "200")] {
         let key = format!("{REGISTRY}/token{size}");
         let created = server
@@ -148,7 +148,7 @@ async fn only_a_token_for_no_machines_can_be_deleted() {
 /// etcd 0.4 repeats its registration with a TTL of a week.
 #[tokio::test]
 async fn registrations_can_be_renewed() {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     let token = new_token(&server).await;
     let path = format!("/{token}/m1");
     for (form, expected) in [
@@ -160,7 +160,7 @@ async fn registrations_can_be_renewed() {
     ] {
         let response = server.send("PUT", &path, form).await;
         assert_eq!(status(&response), expected, "{form}: {response}");
-        assert!(node(&server, &path).await["ttl"].as_u64() > Some(DAY_SECONDS - 60), "{form}");
+        assert!(node(&server, &path).await["ttl"].as_u64() > Some(DAY_SECONDS - HANG.as_secs()), "{form}");
     }
     for expected in ["201", "412"] {
         let state = server.send("PUT", &format!("/{token}/_state?prevExist=false"), "value=started").await;

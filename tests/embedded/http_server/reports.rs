@@ -1,13 +1,12 @@
 //! Requests from public reports about clients of etcd.
 
-use super::{Server, body, get_request, read_to_end, read_until, status, wait_until};
-use quorate::internals::frontend::ServeConfig;
+use super::{Server, body, get_request, long_timeouts, read_to_end, read_until, status};
 use tokio::io::AsyncWriteExt as _;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 
 async fn server() -> Server {
-    Server::start(ServeConfig::default()).await
+    Server::start(long_timeouts()).await
 }
 
 /// etcd 3.4 writes an empty value instead, if there is no content type.
@@ -72,7 +71,7 @@ async fn a_request_for_http_2_is_ignored() {
         let request = get_request(request).replace("\r\n\r\n", UPGRADE);
         client.write_all(request.as_bytes()).await.unwrap();
         if request.contains("wait") {
-            wait_until(|| server.member.watchers() == 1).await;
+            server.member.wait_for_watchers(1).await;
             server.send("PUT", "/v2/keys/k", "value=1").await;
         }
         let response = read_until(&mut client, end).await;

@@ -1,7 +1,10 @@
 //! Users and roles: no request shows or changes what its user has no right to.
 
-use super::{Server, body, read_until, status};
-use quorate::internals::frontend::{ServeConfig, serve};
+use super::{Server, body, long_timeouts, read_until, status};
+use crate::support::wait::eventually;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use quorate::internals::frontend::serve;
 use quorate::internals::member::Handle;
 use tokio::io::AsyncWriteExt;
 
@@ -28,7 +31,7 @@ async fn send(server: &Server, user: &str, method: &str, path: &str, form: &str)
 
 /// Starts a server with keys, and with the user ann, who may do little.
 async fn start() -> Server {
-    let server = Server::start(ServeConfig::default()).await;
+    let server = Server::start(long_timeouts()).await;
     for (key, value) in [
         ("secret", HIDDEN),
         ("secrets/of/others", HIDDEN),
@@ -100,7 +103,7 @@ async fn reads_show_only_what_the_user_may_read() {
         ("/v2/keys/file/?recursive=true", "401"),
         ("/v2/keys/file/?raw=true", "401"),
         ("/v2/keys/file/?limit=1", "401"),
-        ("/v2/keys/file/?wait=true&waitIndex=1&waitTimeout=5", "401"),
+        ("/v2/keys/file/?wait=true&waitIndex=1&waitTimeout=600", "401"),
         // Other routes
         ("/v2/keys/_etcd/registry", "403"),
         ("/0123456789abcdef0123456789abcdef", "401"),
@@ -215,15 +218,14 @@ async fn passwords_cannot_be_guessed_quickly() {
     let server = start().await;
     let read = |user: &str| request(user, "GET", "/v2/keys/a/b", "", "");
     assert_eq!(status(&server.exchange(read(ANN)).await), "200");
-    // `ann:` and two digits.
-    let guesses = (0..30).map(|number| format!("YW5uOj{}w", char::from(b'A' + number % 26)));
-    let mut refused = 0;
-    for guess in guesses {
-        let response = server.exchange(read(&guess)).await;
+    let mut guess = 0;
+    eventually("a refused login", async || {
+        guess += 1;
+        let response = server.exchange(read(&BASE64_STANDARD.encode(format!("ann:{guess}")))).await;
         assert!(matches!(status(&response), "401" | "429"), "{response}");
-        refused += usize::from(status(&response) == "429");
-    }
-    assert!(refused > 0);
+        status(&response) == "429"
+    })
+    .await;
     assert_eq!(status(&server.exchange(read(ANN)).await), "200");
     let mut other = server.connect_from(2).await;
     other.write_all(read(ROOT).as_bytes()).await.unwrap();
@@ -236,7 +238,7 @@ async fn a_member_that_does_not_know_the_users_shows_only_its_health() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let joining = Handle::starting(tokio::sync::watch::channel("joining".to_owned()).1, false);
-    tokio::spawn(serve(vec![listener.into()], joining, ServeConfig::default(), std::future::pending()));
+    tokio::spawn(serve(vec![listener.into()], joining, long_timeouts(), std::future::pending()));
     let get = async |path| {
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n");

@@ -1,8 +1,9 @@
 //! The HTTP server with TLS.
 
 use super::member::Member;
-use super::{TIMEOUT, unchunked};
+use super::{long_timeouts, unchunked};
 use crate::support::certificates::Authority;
+use crate::support::wait::wait_for;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use quorate::internals::frontend::{ServeConfig, serve};
@@ -81,23 +82,21 @@ async fn send(stream: &mut TlsStream<TcpStream>, head: &str, body: &str, more: &
 async fn read_until(stream: &mut TlsStream<TcpStream>, end: &str) -> String {
     let mut received = Vec::new();
     while !received.ends_with(end.as_bytes()) {
-        let read = timeout(TIMEOUT, stream.read_buf(&mut received)).await;
+        let read = wait_for("the response", stream.read_buf(&mut received)).await;
         let received = String::from_utf8_lossy(&received);
-        assert!(matches!(read, Ok(Ok(1..))), "{read:?} after {received}");
+        assert!(matches!(read, Ok(1..)), "{read:?} after {received}");
     }
     String::from_utf8(received).unwrap()
 }
 
 #[tokio::test]
 async fn requests_and_watches_are_encrypted() {
-    let server = Secure::start(ServeConfig::default()).await;
+    let server = Secure::start(long_timeouts()).await;
     let (mut watcher, mut writer) = (server.connect().await, server.connect().await);
     let value = "x".repeat(1_000_000);
     for _ in 0..3 {
         send(&mut watcher, "GET /v2/keys/k?wait=true", "", "").await;
-        while server.member.watchers() == 0 {
-            tokio::task::yield_now().await;
-        }
+        server.member.wait_for_watchers(1).await;
         send(&mut writer, "PUT /v2/keys/k", &format!("value={value}"), "").await;
         // The ends of the chunked responses arrive although the server then waits for the next requests.
         for client in [&mut writer, &mut watcher] {
@@ -105,7 +104,7 @@ async fn requests_and_watches_are_encrypted() {
         }
     }
     send(&mut writer, "GET /new?size=1", "", "").await;
-    assert!(timeout(TIMEOUT, writer.read_u8()).await.is_ok());
+    wait_for("the response", writer.read_u8()).await.unwrap();
     let mut rest = [0; 1000];
     let length = writer.read(&mut rest).await.unwrap();
     let text = String::from_utf8_lossy(&rest[..length]);
@@ -114,14 +113,14 @@ async fn requests_and_watches_are_encrypted() {
 
 #[tokio::test]
 async fn plain_connections_and_clients_without_certificates_are_refused() {
-    let server = Secure::start(ServeConfig::default()).await;
+    let server = Secure::start(long_timeouts()).await;
     let dir = tempfile::tempdir().unwrap();
     let other = Authority::new(dir.path(), "ca");
     other.issue("client", 2, &["client"]);
     let mut plain = TcpStream::connect(server.address).await.unwrap();
     plain.write_all(b"GET /version HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
     let mut received = Vec::new();
-    _ = timeout(TIMEOUT, plain.read_to_end(&mut received)).await.unwrap();
+    _ = wait_for("the refusal", plain.read_to_end(&mut received)).await;
     let received = String::from_utf8_lossy(&received);
     assert!(received.starts_with("HTTP/1.0 400 ") && received.contains("to an HTTPS server"), "{received}");
 
@@ -135,25 +134,34 @@ async fn plain_connections_and_clients_without_certificates_are_refused() {
         stream.write_all(b"GET /version HTTP/1.1\r\nHost: m\r\n\r\n").await?;
         stream.read_u8().await
     };
-    let result: io::Result<u8> = timeout(TIMEOUT, exchange).await.unwrap();
+    let result: io::Result<u8> = wait_for("the refusal", exchange).await;
     assert!(result.is_err(), "{result:?}");
+}
+
+/// Waits until the server closes the connection without a response.
+async fn closed(stream: &mut TcpStream) {
+    wait_for("the end of the connection", stream.read_u8()).await.unwrap_err();
+}
+
+async fn is_open(stream: &mut TcpStream) -> bool {
+    timeout(Duration::from_millis(100), closed(stream)).await.is_err()
 }
 
 #[tokio::test]
 async fn a_slow_handshake_is_ended() {
-    let server = Secure::start(ServeConfig::default()).await;
+    let server = Secure::start(long_timeouts()).await;
     let started = Instant::now();
     let mut slow = TcpStream::connect(server.address).await.unwrap();
     slow.write_all(&[22, 3, 1]).await.unwrap();
     server.connect().await;
-    assert!(started.elapsed() < Duration::from_secs(4), "others do not wait");
-    assert!(matches!(timeout(TIMEOUT, slow.read(&mut [0; 8])).await, Ok(Ok(0) | Err(_))));
+    assert!(is_open(&mut slow).await, "others do not wait for its end");
+    closed(&mut slow).await;
     assert!(started.elapsed() >= Duration::from_secs(4));
 }
 
 #[tokio::test]
 async fn unfinished_handshakes_need_limited_memory() {
-    let config = ServeConfig { client_memory_bytes: 100_000, ..ServeConfig::default() };
+    let config = ServeConfig { client_memory_bytes: 100_000, ..long_timeouts() };
     let server = Secure::start(config).await;
     let begin = async || {
         let mut slow = TcpStream::connect(server.address).await.unwrap();
@@ -161,9 +169,11 @@ async fn unfinished_handshakes_need_limited_memory() {
         slow
     };
     let (mut first, mut second) = (begin().await, begin().await);
-    assert!(matches!(timeout(TIMEOUT, first.read(&mut [0; 8])).await, Ok(Ok(0) | Err(_))));
-    let second = timeout(Duration::from_millis(100), second.read(&mut [0; 8])).await;
-    assert!(second.is_err(), "only the oldest one is closed: {second:?}");
+    tokio::select! {
+        () = closed(&mut first) => {}
+        () = closed(&mut second) => {}
+    }
+    assert!(is_open(&mut first).await || is_open(&mut second).await, "the memory suffices for one");
     server.connect().await;
 }
 
@@ -177,7 +187,7 @@ async fn the_common_name_of_a_certificate_is_a_user() {
         read_until(&mut stream, "}\n").await.split(' ').nth(1).unwrap().to_owned()
     };
     for certified_users in [true, false] {
-        let server = Secure::start(ServeConfig { certified_users, ..ServeConfig::default() }).await;
+        let server = Secure::start(ServeConfig { certified_users, ..long_timeouts() }).await;
         let mut stream = server.connect().await;
         for (path, json) in [
             ("users/root", format!(r#"{{"user":"root","password":"{PASSWORD}"}}"#)),
