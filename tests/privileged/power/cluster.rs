@@ -12,7 +12,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Longest time from the start of a member of a complete cluster until it serves requests.
-pub const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Short, so that a client soon leaves a member whose disk has lost power.
+pub const LOAD_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub struct Member {
     /// Dropped, and so killed, before the disk is unmounted.

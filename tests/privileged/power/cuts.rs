@@ -1,7 +1,7 @@
 //! Power cuts under load: no acknowledged write is lost, and every member starts again without
 //! help.
 
-use crate::power::cluster::Cluster;
+use crate::power::cluster::{Cluster, LOAD_TIMEOUT};
 use crate::support::load::Load;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -36,7 +36,7 @@ pub fn run(members: usize, cuts: u64, seed: u64) -> Figures {
     let all: Vec<usize> = (0..members).collect();
     start_through_cuts(&mut cluster, &all, &mut figures, &mut rng);
     let addresses: Vec<_> = cluster.members.iter().map(|member| member.address).collect();
-    let load = Load::start(&addresses, 4);
+    let load = Load::start_with_timeout(&addresses, 4, LOAD_TIMEOUT);
     loop {
         std::thread::sleep(Duration::from_millis(rng.random_range(50..900)));
         let victims = choose_victims(members, &mut rng);

@@ -3,8 +3,9 @@
 //! The member and `quorate check` must report the damaged file. The remedy in the message must
 //! work. No member may ever return a wrong value.
 
-use crate::power::cluster::{Cluster, START_TIMEOUT, server};
+use crate::power::cluster::{Cluster, server};
 use crate::support::http::Request;
+use crate::support::wait::wait_until;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::fs;
@@ -76,16 +77,23 @@ pub fn run(seed: u64, rounds: u64) {
         for kind in &KINDS {
             // New writes create checkpoints and log entries to damage. After it rejoined, the
             // victim has a single checkpoint until it writes the next one.
-            let enough = keys + KEYS / KINDS.len() as u64 * 3;
             let state = cluster.members[VICTIM].data().join("member/state");
-            let deadline = Instant::now() + START_TIMEOUT;
-            while keys < enough || numbered(&state, "").len() < 2 {
-                assert!(Instant::now() < deadline, "the victim writes no second checkpoint");
+            let mut write = || {
                 let form = format!("value={keys}&ttl=9999");
                 let written = connection.put(&format!("/v2/keys/flip/{keys}"), &form);
                 assert!(written.is_ok_and(|response| response.status == 201));
                 keys += 1;
+            };
+            for _ in 0..KEYS / KINDS.len() as u64 * 3 {
+                write();
             }
+            wait_until("a second checkpoint", || {
+                let has_two = numbered(&state, "").len() >= 2;
+                if !has_two {
+                    write();
+                }
+                has_two
+            });
             check_values(&cluster, keys);
             damage(&mut cluster, kind, keys, &mut rng);
             check_values(&cluster, keys);
@@ -96,15 +104,13 @@ pub fn run(seed: u64, rounds: u64) {
 
 /// Waits until the member writes no checkpoint. While it writes one, it has only one other.
 fn wait_for_two_checkpoints(state: &Path) {
-    let started = Instant::now();
-    let mut complete_since = started;
-    while complete_since.elapsed() < Duration::from_millis(300) {
-        assert!(started.elapsed() < START_TIMEOUT, "the victim does not finish its checkpoint");
+    let mut complete_since = Instant::now();
+    wait_until("the end of the checkpoint", || {
         if numbered(state, "").len() < 2 {
             complete_since = Instant::now();
         }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+        complete_since.elapsed() >= Duration::from_millis(300)
+    });
 }
 
 fn damage(cluster: &mut Cluster, kind: &Kind, keys: u64, rng: &mut ChaCha8Rng) {
@@ -172,21 +178,18 @@ fn rejoin(cluster: &mut Cluster) {
 
 /// Waits until every member has all keys. No value may be wrong in the meantime.
 fn check_values(cluster: &Cluster, keys: u64) {
-    let deadline = Instant::now() + START_TIMEOUT;
     for (at, member) in cluster.members.iter().enumerate() {
         let mut connection = member.connect(Duration::from_secs(5));
-        let mut found = 0;
-        while found < keys {
-            assert!(Instant::now() < deadline, "member {at} has {found} of {keys}: {}", member.log_tail());
+        wait_until(&format!("{keys} keys on member {at}"), || {
             let listed = connection.get("/v2/keys/flip?recursive=true&quorum=false");
-            let Some(listed) = listed.ok().filter(|response| response.status == 200) else { continue };
+            let Some(listed) = listed.ok().filter(|response| response.status == 200) else { return false };
             let body = listed.json();
             let nodes = body["node"]["nodes"].as_array().unwrap();
             for node in nodes {
                 let (key, value) = (node["key"].as_str().unwrap(), node["value"].as_str().unwrap());
                 assert_eq!(key, format!("/flip/{value}"), "a wrong value on member {at}");
             }
-            found = nodes.len() as u64;
-        }
+            nodes.len() as u64 >= keys
+        });
     }
 }

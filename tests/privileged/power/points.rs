@@ -5,9 +5,10 @@
 //! that involve other members, such as sending a snapshot or joining, have named crash points in
 //! the source code (see `src/crash`).
 
-use crate::power::cluster::{Cluster, Member};
+use crate::power::cluster::{Cluster, LOAD_TIMEOUT, Member};
 use crate::power::disk::Fate;
 use crate::support::load::Load;
+use crate::support::wait::wait_until;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ pub fn single(seed: u64, stride: u64) -> u64 {
         let mut cluster = Cluster::new(1, &EXTRA);
         cluster.members[0].mount.behaviour().off_at = Some(at);
         cluster.members[0].start();
-        let load = Load::start(&[cluster.members[0].address], 1);
+        let load = Load::start_with_timeout(&[cluster.members[0].address], 1, LOAD_TIMEOUT);
         let deadline = Instant::now() + Duration::from_secs(20);
         while !is_off(&cluster, 0) && cluster.members[0].is_running() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(2));
@@ -65,7 +66,7 @@ pub fn form(seed: u64, stride: u64) -> u64 {
         cluster.members[0].mount.restore_power();
         cluster.members[0].start();
         cluster.wait_healthy();
-        let load = Load::start(&[cluster.members[0].address], 1);
+        let load = Load::start_with_timeout(&[cluster.members[0].address], 1, LOAD_TIMEOUT);
         std::thread::sleep(Duration::from_millis(50));
         cluster.members[0].lose_power_with(Fate::Lost, &mut rng);
         cluster.members[0].start();
@@ -144,17 +145,14 @@ fn write_until_compaction(cluster: &Cluster, first: u64) -> u64 {
     let mut number = first;
     for _ in 0..3 {
         let before = [checkpoints(0), checkpoints(1)];
-        let enough = number + 20;
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while number < enough || (0..2).any(|at| checkpoints(at) == before[at]) {
-            assert!(Instant::now() < deadline, "no checkpoint in 20 s, at key {number}");
-            let mut write = || connection.put(&format!("/v2/keys/install/{number}"), "value=v");
-            if number < enough && write().is_ok_and(|response| response.is_written()) {
-                number += 1;
-            } else {
-                std::thread::sleep(Duration::from_millis(20));
-            }
+        for _ in 0..20 {
+            let path = format!("/v2/keys/install/{number}");
+            wait_until("a write", || {
+                connection.put(&path, "value=v").is_ok_and(|response| response.is_written())
+            });
+            number += 1;
         }
+        wait_until("new checkpoints", || (0..2).all(|at| checkpoints(at) > before[at]));
     }
     number
 }

@@ -3,11 +3,12 @@
 use crate::power::disk::{Disk, Fate, Mark, Op};
 use crate::power::mount::Mount;
 use crate::support::cluster::configs;
+use crate::support::wait::eventually;
 use quorate::{Config, Server};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A disk, and the operations after that.
@@ -160,13 +161,9 @@ pub async fn snapshot_install() -> Recording {
 /// Waits until `behind` has applied as much as `ahead` now. Returns its applied index.
 async fn await_applied(ahead: &Server, behind: &Server) -> u64 {
     let wanted = ahead.handle().status().applied;
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
+    eventually(&format!("the applied index {wanted}"), async || {
         let applied = behind.handle().status().applied;
-        if applied >= wanted {
-            return applied;
-        }
-        assert!(Instant::now() < deadline, "the follower has applied {applied} of {wanted}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+        if applied >= wanted { Ok(applied) } else { Err(applied) }
+    })
+    .await
 }
