@@ -5,6 +5,7 @@ use crate::support::certificates::Authority;
 use crate::support::http::Request;
 use crate::support::member::{Member, QUORATE, initial_cluster};
 use crate::support::process::free_port;
+use crate::support::wait::{HANG_FLAG, wait_until};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use rand::rngs::StdRng;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 /// The server, the client, and the tool for snapshots of each version.
 fn etcds() -> [[String; 3]; 2] {
@@ -70,7 +70,10 @@ impl Server {
         run(
             &self.dir,
             etcdctl,
-            &format!("--endpoints={} --dial-timeout=30s --command-timeout=60s {args}", self.member.address),
+            &format!(
+                "--endpoints={} --dial-timeout={HANG_FLAG} --command-timeout={HANG_FLAG} {args}",
+                self.member.address
+            ),
         )
     }
 
@@ -266,9 +269,7 @@ fn a_lost_database_is_rebuilt_from_a_complete_log_and_otherwise_refused() {
         // This start fails, and leaves a database without keys.
         etcd.member.process.kill();
         etcd.member.process.start().unwrap();
-        while etcd.member.process.is_running() {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until("the end of etcd", || !etcd.member.process.is_running());
         assert!(database.exists() && import().unwrap_err().contains("missing or empty"));
     }
 }

@@ -1,8 +1,10 @@
 //! What an embedded member, Quorate elsewhere and an etcd do alike.
 
-use super::{LONG, config, eventually, soon, start, until};
+use super::{LONG, config, start, until, with_default_timeout};
+use crate::client::{DEFAULT_ELECTION_FLAG, patient};
 use crate::support::process::Process;
 use crate::support::single::{Product, Single};
+use crate::support::wait::{eventually, wait_for};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use quorate::v3::{self, Keys};
 use quorate::{Client, Error};
@@ -11,13 +13,13 @@ use std::time::Duration;
 
 async fn as_etcd(client: &Client) -> Result<(), Error> {
     let v3 = client.v3();
-    soon(leave_futures_alone(&v3)).await?;
-    soon(follow_a_directory(client)).await?;
-    soon(follow_transactions(&v3)).await?;
-    soon(stay_registered(&v3)).await?;
-    soon(take_turns(&v3)).await?;
-    soon(try_locks(&v3)).await?;
-    soon(use_extreme_ttls(client)).await
+    wait_for("the requests", leave_futures_alone(&v3)).await?;
+    wait_for("the v2 view", follow_a_directory(client)).await?;
+    wait_for("the v3 view", follow_transactions(&v3)).await?;
+    wait_for("the registration", stay_registered(&v3)).await?;
+    wait_for("the locks", take_turns(&v3)).await?;
+    wait_for("the attempts to lock", try_locks(&v3)).await?;
+    wait_for("the extreme TTLs", use_extreme_ttls(client)).await
 }
 
 async fn leave_futures_alone(v3: &v3::Client) -> Result<(), Error> {
@@ -56,7 +58,7 @@ async fn follow_a_directory(client: &Client) -> Result<(), Error> {
     until(&mut view, |view| view.current().iter().map(|node| &node.key).eq(["/dir/web/ab"])).await;
 
     let elsewhere = client.set("/elsewhere", "1").await?.modified_index;
-    eventually(async || view.current().index() >= elsewhere && !view.is_stale()).await;
+    eventually("a current view", async || view.current().index() >= elsewhere && !view.is_stale()).await;
     client.delete("/dir/web").recursive().await?;
     until(&mut view, |view| view.current().is_empty()).await;
     Ok(())
@@ -79,15 +81,16 @@ async fn follow_transactions(v3: &v3::Client) -> Result<(), Error> {
     tokio::join!(write, read);
     assert!(v3.follow(Keys::prefix("/txn/")).await?.current().iter().eq(view.current().iter()));
     let elsewhere = v3.put("/elsewhere", "1").await?.revision;
-    eventually(async || view.current().revision() >= elsewhere && !view.is_stale()).await;
+    eventually("a current view", async || view.current().revision() >= elsewhere && !view.is_stale()).await;
     Ok(())
 }
 
+/// Needs the default election timeout, because a longer one extends the TTL.
 async fn stay_registered(v3: &v3::Client) -> Result<(), Error> {
     let found = async || v3.get("/service").await.unwrap().filter(|kv| kv.value == "here");
-    let returns = || eventually(async || found().await.is_some());
+    let returns = || eventually("the key", async || found().await);
     let service = v3.register("/service", "here", Duration::from_secs(4)).await?;
-    v3.revoke(found().await.unwrap().lease.unwrap()).await?;
+    v3.revoke(returns().await.lease.unwrap()).await?;
     returns().await;
     v3.delete("/service").await?;
     returns().await;
@@ -104,7 +107,10 @@ async fn stay_registered(v3: &v3::Client) -> Result<(), Error> {
 }
 
 async fn queue_has(v3: &v3::Client, count: u64) {
-    eventually(async || v3.range(Keys::prefix("job/")).await.unwrap().count == count).await;
+    eventually("the length of the queue", async || {
+        v3.range(Keys::prefix("job/")).await.unwrap().count == count
+    })
+    .await;
 }
 
 async fn take_turns(v3: &v3::Client) -> Result<(), Error> {
@@ -188,14 +194,14 @@ async fn as_quorate(client: &Client) -> Result<(), Error> {
 
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let url = client.new_discovery_url(1).await?;
-    let founder = start(config(dirs[0].path()).discovery(&url)).await;
-    let mut second = config(dirs[1].path()).discovery(&url).without_client_port();
+    let founder = start(with_default_timeout(config(dirs[0].path())).discovery(&url)).await;
+    let mut second = with_default_timeout(config(dirs[1].path())).discovery(&url).without_client_port();
     "second".clone_into(&mut second.name);
     let standby = start(second).await;
     let learner =
         async || founder.client().members().await.unwrap().into_iter().find(|member| member.learner);
     standby.client().promote_member(learner().await.unwrap().id).await?;
-    eventually(async || learner().await.is_none() && standby.health().is_ok()).await;
+    eventually("a healthy voter", async || learner().await.is_none() && standby.health().is_ok()).await;
     invalid(standby.client().new_discovery_url(3).await.map(drop));
 
     let file = dirs[2].path().join("backup");
@@ -217,25 +223,25 @@ async fn as_quorate(client: &Client) -> Result<(), Error> {
 #[tokio::test]
 async fn an_embedded_member() {
     let dir = tempfile::tempdir().unwrap();
-    let server = start(config(dir.path())).await;
+    let server = start(with_default_timeout(config(dir.path()))).await;
     as_etcd(&server.client()).await.unwrap();
-    soon(as_quorate(&server.client())).await.unwrap();
+    wait_for("all calls", as_quorate(&server.client())).await.unwrap();
 }
 
 #[tokio::test]
 async fn quorate_elsewhere() {
-    let server = Single::start(Product::Quorate, &[]);
+    let server = Single::start(Product::Quorate, &[DEFAULT_ELECTION_FLAG]);
     let client = Client::builder().timeout(Duration::MAX).total_timeout(Duration::MAX);
     let client = client.build([&server.client_url]).unwrap();
     as_etcd(&client).await.unwrap();
-    soon(as_quorate(&client)).await.unwrap();
+    wait_for("all calls", as_quorate(&client)).await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs etcd 3.4"]
 async fn an_etcd() {
     let server = Single::start(Product::Etcd, &[]);
-    as_etcd(&Client::new([&server.client_url]).unwrap()).await.unwrap();
+    as_etcd(&patient().build([&server.client_url]).unwrap()).await.unwrap();
 }
 
 /// These commands of etcd's `etcdctl` use the package `concurrency`.
@@ -243,7 +249,7 @@ async fn an_etcd() {
 #[ignore = "needs ETCD_V3_DIR"]
 async fn the_go_client_waits_in_the_same_queue() {
     let dir = tempfile::tempdir().unwrap();
-    let server = start(config(dir.path())).await;
+    let server = start(with_default_timeout(config(dir.path()))).await;
     let (v3, etcdctl) = (server.client().v3(), std::env::var("ETCD_V3_DIR").unwrap() + "/etcdctl");
     let go = |arguments: &[&str]| {
         let command = [&[&etcdctl, "--endpoints", server.client_urls()[0].as_str()], arguments].concat();
@@ -257,13 +263,13 @@ async fn the_go_client_waits_in_the_same_queue() {
         queue_has(&v3, 2).await;
         let mut third = Box::pin(v3.lock("job", LONG));
         assert!(tokio::time::timeout(Duration::from_secs(1), &mut third).await.is_err());
-        eventually(async || observer.log_text().contains("rust")).await;
+        eventually("the observer", async || observer.log_text().contains("rust")).await;
         assert!(!second.log_text().contains("job/"));
         first.release().await.unwrap();
-        eventually(async || second.log_text().contains("job/")).await;
+        eventually("the next owner", async || second.log_text().contains("job/")).await;
         assert_eq!(v3.leader("job").await.unwrap().unwrap().value, value);
         assert!(tokio::time::timeout(Duration::from_secs(1), &mut third).await.is_err());
         second.signal(Signal::TERM);
-        soon(third).await.unwrap().release().await.unwrap();
+        wait_for("the lock", third).await.unwrap().release().await.unwrap();
     }
 }

@@ -1,8 +1,9 @@
 //! Tests that need a process of their own: for a faulty disk, or to see its global state.
 
 use super::lifecycle::expect_end;
-use super::{LONG, config, eventually, soon, start};
+use super::{LONG, config, start, with_default_timeout};
 use crate::support::process::free_port;
+use crate::support::wait::{eventually, wait_for};
 use futures_util::FutureExt as _;
 use quorate::{Error, Server, StopCause};
 use std::fs;
@@ -36,19 +37,22 @@ fn in_own_process(test: &str) -> Option<PathBuf> {
 #[tokio::test]
 async fn a_failed_disk_is_visible_and_spares_the_host() {
     let Some(faults) = in_own_process("a_failed_disk_is_visible_and_spares_the_host") else { return };
-    let config = config(faults.parent().unwrap()).client_url(("127.0.0.1", free_port()));
+    let config =
+        with_default_timeout(config(faults.parent().unwrap())).client_url(("127.0.0.1", free_port()));
     let server = start(config.clone()).await;
     let fail = async {
         fs::write(&faults, "sync 5 0 /member/log/").unwrap();
         assert!(server.client().set("/k", "v").await.is_err());
         assert!(matches!(server.health(), Err(Error::Stopped(_))));
     };
-    soon(expect_end(&server.client(), StopCause::Disk, fail)).await;
+    wait_for("the end of all calls", expect_end(&server.client(), StopCause::Disk, fail)).await;
     for _ in 0..20 {
         assert_eq!(server.ready().await, server.ended().await);
     }
-    eventually(async || std::net::TcpStream::connect(("127.0.0.1", server.client_urls()[0].port())).is_err())
-        .await;
+    eventually("a closed client port", async || {
+        std::net::TcpStream::connect(("127.0.0.1", server.client_urls()[0].port())).is_err()
+    })
+    .await;
     assert_eq!(server.shutdown().await.unwrap_err().cause(), StopCause::Disk);
 
     // Only this thread ends the hang, so the start must not block it.
@@ -56,8 +60,8 @@ async fn a_failed_disk_is_visible_and_spares_the_host() {
     let mut starting = Server::start(config).boxed();
     assert!(tokio::time::timeout(Duration::from_millis(500), &mut starting).await.is_err());
     fs::remove_file(&faults).unwrap();
-    let server = soon(starting).await.unwrap();
-    eventually(async || server.health().is_ok()).await;
+    let server = wait_for("the start", starting).await.unwrap();
+    eventually("health", async || server.health().is_ok()).await;
     assert!(server.client().get("/a").await.is_ok());
 }
 
@@ -77,7 +81,7 @@ async fn a_v2_leader_warns_of_a_v3_owner_with_its_name() {
     let _before = (v3.lock("a", LONG).await.unwrap(), v2.campaign("a", "", LONG).await.unwrap());
     let _after = (v2.campaign("/b/", "", LONG).await.unwrap(), v3.lock("/b/", LONG).await.unwrap());
     for warning in [" a has two owners", " /b/ has two owners"] {
-        eventually(async || fs::read_to_string(&log).unwrap().contains(warning)).await;
+        eventually("the warning", async || fs::read_to_string(&log).unwrap().contains(warning)).await;
     }
 }
 
@@ -86,10 +90,12 @@ async fn members_name_themselves_and_install_no_provider() {
     let Some(file) = in_own_process("members_name_themselves_and_install_no_provider") else { return };
     let log = file.with_file_name("log");
     log_to(&log);
-    let mut settings = config(&file.with_file_name("first"));
+    // The last member tries to transfer its leadership for an election timeout.
+    let mut settings = with_default_timeout(config(&file.with_file_name("first")));
     settings.snapshot_count = 2;
     let first = start(settings).await;
-    let mut second = config(&file.with_file_name("second")).peer_url(("127.0.0.1", free_port()));
+    let mut second =
+        with_default_timeout(config(&file.with_file_name("second"))).peer_url(("127.0.0.1", free_port()));
     "second".clone_into(&mut second.name);
     first.client().add_member([second.listen_peer_urls[0].as_str()]).await.unwrap();
     start(second.join(first.client().members().await.unwrap())).await.shutdown().await.unwrap();

@@ -1,6 +1,8 @@
 //! Requests to an embedded member that run in the future of the program.
 
-use super::{config, soon, start};
+use super::{config, start};
+use crate::support::cluster::configs;
+use crate::support::wait::wait_for;
 use futures_util::FutureExt as _;
 use quorate::Error;
 use quorate::v3::{Compare, Keys};
@@ -29,11 +31,11 @@ async fn forgotten_requests_block_no_others() -> Result<(), Error> {
     for _ in 0..3 {
         forgotten.retain_mut(|request| request.now_or_never().is_none());
         for request in requests() {
-            soon(request).await?;
+            wait_for("a new request", request).await?;
         }
     }
     for request in forgotten {
-        soon(request).await?;
+        wait_for("a forgotten request", request).await?;
     }
     Ok(())
 }
@@ -62,28 +64,23 @@ async fn a_loop_of_local_reads_lets_other_tasks_run() -> Result<(), Error> {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_reads_see_the_writes_of_another_member() -> Result<(), Error> {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = ["a", "b", "c"].map(|name| (name, ("127.0.0.1", crate::support::process::free_port())));
-    let mut servers = Vec::new();
-    for (name, url) in cluster {
-        let config = quorate::Config::new(name, dir.path().join(name)).peer_url(url).initial_cluster(cluster);
-        servers.push(quorate::Server::start(config.without_client_port()).await.unwrap());
-    }
-    for server in &servers {
-        soon(server.ready()).await.unwrap();
-    }
+    let configs = configs(dir.path(), 3).into_iter().map(quorate::Config::without_client_port);
+    let servers = futures_util::future::join_all(configs.map(start)).await;
     let mut tasks = tokio::task::JoinSet::new();
     for task in 0..30 {
         let (writer, reader) = (servers[task % 3].client().v3(), servers[(task + 1) % 3].client().v3());
         tasks.spawn(async move {
             for _ in 0..20 {
-                // A busy machine can cause an election.
-                let Ok(written) = writer.put(format!("/{task}"), "").await else { continue };
-                let Ok(read) = reader.get(format!("/{task}")).await else { continue };
+                let written = writer.put(format!("/{task}"), "").await.unwrap();
+                let read = reader.get(format!("/{task}")).await.unwrap();
                 assert!(read.is_some_and(|kv| kv.mod_revision >= written.revision));
             }
         });
     }
-    soon(tasks.join_all()).await;
-    assert_eq!(soon(servers[0].client().v3().range(Keys::all()).count_only()).await?.count, 30);
+    wait_for("all tasks", tasks.join_all()).await;
+    assert_eq!(
+        wait_for("the count", servers[0].client().v3().range(Keys::all()).count_only()).await?.count,
+        30
+    );
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! Instances without a client port come and go.
 
-use super::{LONG, config, eventually, soon, start};
+use super::{LONG, config, start};
 use crate::support::http::Connection;
 use crate::support::process::free_port;
+use crate::support::wait::{eventually, wait_for};
 use quorate::{Config, LeaveError, Server, StartError};
 use std::path::Path;
 
@@ -44,16 +45,16 @@ async fn an_instance_that_leaves_passes_its_vote_on_and_the_last_one_cannot_leav
     let heir = start(instance(dir.path(), "b", &token)).await;
     assert_eq!(members(&heir).await, "a b?");
 
-    soon(founder.leave()).await.unwrap();
+    wait_for("the departure", founder.leave()).await.unwrap();
     std::fs::remove_dir_all(dir.path().join("a")).unwrap();
-    eventually(async || members(&heir).await == "b").await;
+    eventually("a single member", async || members(&heir).await == "b").await;
 
     // The token now leads to the heir, and the name of the founder is free.
     let third = start(instance(dir.path(), "a", &token)).await;
     assert_eq!(third.client().get("/key").await.unwrap().value, "kept");
-    soon(third.leave()).await.unwrap();
-    eventually(async || members(&heir).await == "b").await;
-    assert!(matches!(soon(heir.leave()).await, Err(LeaveError::StillMember(_))));
+    wait_for("the departure", third.leave()).await.unwrap();
+    eventually("a single member", async || members(&heir).await == "b").await;
+    assert!(matches!(wait_for("a refusal", heir.leave()).await, Err(LeaveError::StillMember(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +65,7 @@ async fn an_instance_beyond_the_limit_is_told_to_use_a_client() {
     config.cluster_max_members = 2;
     let _running = (start(config).await, start(instance(dir.path(), "b", &token)).await);
 
-    let error = soon(Server::start(instance(dir.path(), "c", &token))).await.unwrap_err();
+    let error = wait_for("a refusal", Server::start(instance(dir.path(), "c", &token))).await.unwrap_err();
     assert!(matches!(error, StartError::Full { members: 2 }), "{error}");
     assert!(error.to_string().contains("Client::new"), "{error}");
 }
@@ -84,6 +85,6 @@ async fn an_instance_that_must_not_be_a_standby_is_told_the_field_that_forbids_i
     let mut config = replica("b", ("127.0.0.1", free_port()));
     config.standby = false;
 
-    let error = soon(Server::start(config)).await.unwrap_err();
+    let error = wait_for("a refusal", Server::start(config)).await.unwrap_err();
     assert!(error.to_string().contains("which `Config::standby = false` forbids"), "{error}");
 }

@@ -1,8 +1,10 @@
 //! The start and the end of a member.
 
-use super::{LONG, config, eventually, soon, start};
+use super::{LONG, config, start, with_default_timeout};
+use crate::client::{patient, use_default_election_timeout};
 use crate::support::cluster::{Cluster, configs};
 use crate::support::process::free_port;
+use crate::support::wait::{eventually, wait_for};
 use futures_util::FutureExt as _;
 use quorate::config::HttpUrl;
 use quorate::v3::Keys;
@@ -58,9 +60,8 @@ async fn a_shutdown_completes_the_releases_of_dropped_guards_and_futures() {
 #[tokio::test]
 async fn a_shutdown_deletes_registrations_and_candidates_and_waits_for_owners() {
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = config(dir.path()).without_client_port();
-    // The shutdown waits three times as long.
-    settings.election_timeout = Duration::from_secs(5);
+    // The shutdown waits for the owners for three election timeouts.
+    let settings = config(dir.path()).without_client_port();
     let server = start(settings.clone()).await;
     let (v2, v3) = (server.client(), server.client().v3());
     let keys = async |v3: &quorate::v3::Client| v3.range(Keys::all()).await.unwrap().kvs;
@@ -68,19 +69,19 @@ async fn a_shutdown_deletes_registrations_and_candidates_and_waits_for_owners() 
     let (leadership, lock) = tokio::try_join!(v2.campaign("/c", "", LONG), v3.lock("/d", LONG)).unwrap();
 
     let shutdown = async {
-        eventually(async || keys(&v3).await.len() == 5).await;
+        eventually("the candidate", async || keys(&v3).await.len() == 5).await;
         server.shutdown().await.unwrap();
     };
     let program = async {
         let waited = v3.lock("/d", LONG).await;
         assert!(matches!(waited, Err(Error::Stopped(_))), "{waited:?}");
         tokio::join!(leadership.lost(), lock.lost());
-        eventually(async || keys(&v3).await.len() == 2).await;
+        eventually("the deletions", async || keys(&v3).await.len() == 2).await;
         assert!(v3.txn().when(lock.is_owner()).await.unwrap().succeeded && v2.get("/c").await.is_ok());
         assert!(matches!(v3.register("/e", "", LONG).await, Err(Error::Stopped(_))));
         drop((leadership, lock));
     };
-    soon(async { tokio::join!(shutdown, program) }).await;
+    wait_for("the shutdown", async { tokio::join!(shutdown, program) }).await;
     assert_eq!(keys(&start(settings).await.client().v3()).await, []);
 }
 
@@ -90,13 +91,15 @@ pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Outp
     let (leadership, lock) = tokio::try_join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG)).unwrap();
     let (mut old, mut new) = tokio::try_join!(client.follow("/c"), v3.follow("/c")).unwrap();
     let end = async {
-        eventually(async || v3.range(Keys::prefix("/b/")).await.unwrap().count == 2).await;
+        eventually("the candidate", async || v3.range(Keys::prefix("/b/")).await.unwrap().count == 2).await;
         end.await;
         tokio::join!(leadership.lost(), lock.lost());
         while old.changed().await.is_ok() || new.changed().await.is_ok() {}
     };
-    let (a, b, ()) =
-        soon(async { tokio::join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG), end) }).await;
+    let (a, b, ()) = wait_for("the end of all calls", async {
+        tokio::join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG), end)
+    })
+    .await;
     for result in [a.map(drop), b.map(drop), old.changed().await, new.changed().await] {
         assert!(matches!(&result, Err(Error::Stopped(end)) if end.cause() == cause), "{result:?}");
     }
@@ -114,18 +117,25 @@ pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Outp
 #[tokio::test]
 async fn waiting_calls_end_with_a_shutdown() {
     let dir = tempfile::tempdir().unwrap();
-    let server = start(config(dir.path())).await;
-    soon(expect_end(&server.client(), StopCause::Shutdown, async { server.shutdown().await.unwrap() })).await;
+    // The owners keep their locks, so the shutdown takes three election timeouts.
+    let server = start(with_default_timeout(config(dir.path()))).await;
+    wait_for(
+        "the shutdown",
+        expect_end(&server.client(), StopCause::Shutdown, async { server.shutdown().await.unwrap() }),
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn waiting_calls_end_with_a_removal() {
     let dir = tempfile::tempdir().unwrap();
-    let servers = futures_util::future::join_all(configs(dir.path(), 3).into_iter().map(start)).await;
+    let configs = configs(dir.path(), 3).into_iter().map(with_default_timeout);
+    let servers = futures_util::future::join_all(configs.map(start)).await;
     let id = servers[0].handle().status().id;
-    let removal =
-        eventually(async || servers[1].client().remove_member(id).await.is_ok() || servers[0].is_removed());
-    soon(expect_end(&servers[0].client(), StopCause::Removed, removal)).await;
+    let removal = eventually("the removal", async || {
+        servers[1].client().remove_member(id).await.is_ok() || servers[0].is_removed()
+    });
+    wait_for("the removal", expect_end(&servers[0].client(), StopCause::Removed, removal)).await;
     assert_eq!(servers[0].ready().await.unwrap_err().cause(), StopCause::Removed);
 }
 
@@ -177,7 +187,7 @@ async fn the_causes_of_a_failed_start_name_fields_and_calls() {
     let registry = start(config(dir.path())).await;
     let unknown = format!("{}/{:032}", registry.client_urls()[0], 1);
     let lost = config(&dir.path().join("lost")).peer_url(("127.0.0.1", free_port())).discovery(unknown);
-    let error = soon(Server::start(lost)).await.unwrap_err();
+    let error = wait_for("a refusal", Server::start(lost)).await.unwrap_err();
     let StartError::Discovery(cause) = error else { panic!("{error}") };
     for expected in ["`Config::peers` finds the members", "get a token with `Client::new_discovery_url`"] {
         assert!(cause.to_string().contains(expected), "{cause}");
@@ -192,24 +202,27 @@ async fn the_causes_of_a_failed_start_name_fields_and_calls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_without_a_quorum_names_the_field_that_recovers_the_cluster() {
-    let (mut cluster, dir) = (Cluster::start(3).await, tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start_with(3, use_default_election_timeout).await;
+    let dir = tempfile::tempdir().unwrap();
     let urls = cluster.members.iter().flat_map(|member| member.server.as_ref().unwrap().client_urls());
     let client = Client::new(urls).unwrap();
     cluster.stop(1).await;
     cluster.stop(2).await;
     let names_field = |error: Error| error.to_string().contains("see `Config::force_new_cluster`");
-    eventually(async || client.backup(dir.path().join("backup")).await.is_err_and(names_field)).await;
+    eventually("the advice", async || client.backup(dir.path().join("backup")).await.is_err_and(names_field))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_has_lost_its_data_names_the_calls_that_replace_it() {
     let mut cluster = Cluster::start(3).await;
-    soon(cluster.members[0].server.as_ref().unwrap().ready()).await.unwrap();
+    wait_for("readiness", cluster.members[0].server.as_ref().unwrap().ready()).await.unwrap();
     cluster.stop(0).await;
     let config = cluster.members[0].config.clone();
     std::fs::remove_dir_all(config.data_dir()).unwrap();
 
-    let error = soon(Server::start(config).await.unwrap().ended()).await.unwrap_err();
+    let error =
+        wait_for("the end of the member", Server::start(config).await.unwrap().ended()).await.unwrap_err();
     assert_eq!(error.cause(), StopCause::LostData);
     assert!(error.to_string().contains("remove the member with `Client::remove_member`"), "{error}");
 }
@@ -226,7 +239,11 @@ async fn the_limits_follow_the_memory_setting() {
         assert!(written < 32);
     }
     let names_field = |text: &str| text.contains("increase `Config::quota_backend_bytes`");
-    eventually(async || matches!(server.health(), Err(Error::NoSpace(text)) if names_field(&text))).await;
+    eventually(
+        "the alarm",
+        async || matches!(server.health(), Err(Error::NoSpace(text)) if names_field(&text)),
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -242,7 +259,7 @@ async fn extreme_settings_cause_no_panic() {
         c.max_streams = u32::MAX;
         c.quota_backend_bytes = i64::MAX;
         let server = start(c).await;
-        for client in [server.client(), Client::new(server.client_urls()).unwrap()] {
+        for client in [server.client(), patient().build(server.client_urls()).unwrap()] {
             let _watches =
                 (client.watch("/k").after(u64::MAX).await, client.v3().watch("/k").after(i64::MAX).await);
             client.v3().put("/k", "v").await.unwrap();
@@ -283,5 +300,5 @@ async fn a_supervisor_can_run_in_a_task() {
         tokio::try_join!(lock.release(), service.stop())?;
         server.shutdown().await.map_err(Error::Stopped)
     });
-    soon(supervisor).await.unwrap().unwrap();
+    wait_for("the supervisor", supervisor).await.unwrap().unwrap();
 }

@@ -9,45 +9,34 @@ mod outages;
 mod recovery;
 mod views;
 
+use crate::client::{LONG, use_default_election_timeout};
+use crate::support::process::LONG_ELECTION_TIMEOUT;
+use crate::support::wait::wait_for;
 use quorate::{Config, Server, View};
 use std::path::Path;
-use std::time::Duration;
-
-/// No test waits for this TTL to end.
-const LONG: Duration = Duration::from_secs(600);
 
 fn config(dir: &Path) -> Config {
-    Config::new("guest", dir.join("data")).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0))
+    let mut config = Config::new("guest", dir.join("data"));
+    config.election_timeout = LONG_ELECTION_TIMEOUT;
+    config.client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0))
+}
+
+fn with_default_timeout(mut config: Config) -> Config {
+    use_default_election_timeout(&mut config);
+    config
 }
 
 async fn start(config: Config) -> Server {
     let server = tokio::spawn(Server::start(config)).await.unwrap().unwrap();
-    soon(server.ready()).await.unwrap();
+    wait_for("readiness", server.ready()).await.unwrap();
     server
 }
 
 #[track_caller]
-fn soon<T>(work: impl IntoFuture<Output = T>) -> impl Future<Output = T> {
-    let (caller, work) = (std::panic::Location::caller(), Box::pin(work.into_future()));
-    async move {
-        tokio::time::timeout(Duration::from_secs(60), work).await.unwrap_or_else(|_| panic!("{caller} hangs"))
-    }
-}
-
-#[track_caller]
 fn until<T: Clone>(view: &mut View<T>, is_done: impl Fn(&View<T>) -> bool) -> impl Future<Output = ()> {
-    soon(async move {
+    wait_for("the view", async move {
         while !is_done(view) {
             view.changed().await.unwrap();
-        }
-    })
-}
-
-#[track_caller]
-fn eventually(is_done: impl AsyncFn() -> bool) -> impl Future<Output = ()> {
-    soon(async move {
-        while !is_done().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
 }

@@ -1,23 +1,25 @@
 //! Views, registrations and locks while members fail.
 
-use super::{LONG, config, eventually, soon, start, until};
+use super::{LONG, config, start, until, with_default_timeout};
+use crate::client::patient;
 use crate::support::cluster::configs;
 use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG_FLAG, eventually, wait_for};
 use futures_util::future::join_all;
+use quorate::Error;
 use quorate::v3::Keys;
-use quorate::{Client, Error};
 use rustix::process::Signal;
 use std::time::Duration;
 
 #[tokio::test]
 async fn everything_notices_the_loss_of_the_quorum_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
-    let configs = configs(dir.path(), 3);
+    let configs: Vec<_> = configs(dir.path(), 3).into_iter().map(with_default_timeout).collect();
     let mut servers = join_all(configs.iter().cloned().map(start)).await;
     // The member of this client does not return.
-    let remote = Client::new(servers.iter().rev().flat_map(quorate::Server::client_urls)).unwrap();
+    let remote = patient().build(servers.iter().rev().flat_map(quorate::Server::client_urls)).unwrap();
     let (v3, ttl) = (servers[0].client().v3(), Duration::from_secs(5));
-    v3.put("/s/old", "").await.unwrap();
+    eventually("a write", async || v3.put("/s/old", "").await).await;
     let mut views = Vec::new();
     for client in [servers[0].client(), remote] {
         views.push((
@@ -33,25 +35,25 @@ async fn everything_notices_the_loss_of_the_quorum_and_recovers() {
     for server in servers.drain(1..) {
         server.shutdown().await.unwrap();
     }
-    soon(lock.lost()).await;
-    eventually(async || matches!(servers[0].health(), Err(Error::NoQuorum(_)))).await;
+    wait_for("the lost lock", lock.lost()).await;
+    eventually("the lost quorum", async || matches!(servers[0].health(), Err(Error::NoQuorum(_)))).await;
     for (v2, v3) in &mut views {
         until(v2, |view| view.is_stale() && view.current().len() == 1).await;
         until(v3, |view| view.is_stale() && view.current().len() == 1).await;
     }
     let _second = start(configs[1].clone()).await;
-    eventually(async || v3.put("/s/new", "").await.is_ok()).await;
+    eventually("a write", async || v3.put("/s/new", "").await.is_ok()).await;
     for (v2, v3) in &mut views {
         until(v2, |view| !view.is_stale() && view.current().len() == 2).await;
         until(v3, |view| !view.is_stale() && view.current().len() == 2).await;
     }
-    assert!(soon(waiting).await.unwrap().unwrap().token() > lock.token());
+    assert!(wait_for("the next owner", waiting).await.unwrap().unwrap().token() > lock.token());
 }
 
 #[tokio::test]
 async fn views_outlast_a_compaction_a_frozen_member_and_a_wiped_cluster() {
     let mut server = Single::start(Product::Quorate, &["--history-events=2"]);
-    let client = Client::new([&server.client_url]).unwrap();
+    let client = patient().build([&server.client_url]).unwrap();
     client.set("/s/old", "").await.unwrap();
     let mut v2 = client.follow("/s").await.unwrap();
     let mut v3 = client.v3().follow(Keys::prefix("/s/")).await.unwrap();
@@ -69,8 +71,8 @@ async fn views_outlast_a_compaction_a_frozen_member_and_a_wiped_cluster() {
     server.restart();
     for line in ["del /s/old", "put /s/new 1", "put /s/new 2", "put /s/new 3", "compaction 6"] {
         let mut ctl = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let done =
-            ctl.args(["ctl", "--endpoints", &server.client_url]).args(line.split(' ')).output().unwrap();
+        ctl.args(["ctl", "--dial-timeout", HANG_FLAG, "--command-timeout", HANG_FLAG]);
+        let done = ctl.args(["--endpoints", &server.client_url]).args(line.split(' ')).output().unwrap();
         assert!(done.status.success(), "{done:?}");
     }
     expect("/s/new", false).await;
@@ -83,7 +85,7 @@ async fn views_outlast_a_compaction_a_frozen_member_and_a_wiped_cluster() {
     server.process.kill();
     std::fs::remove_dir_all(&server.data_dir).unwrap();
     server.restart();
-    eventually(async || client.set("/s/other", "").await.is_ok()).await;
+    eventually("a write", async || client.set("/s/other", "").await.is_ok()).await;
     expect("/s/other", false).await;
 }
 
@@ -92,27 +94,29 @@ async fn a_backup_from_a_silent_member_holds_up_only_its_own_file() {
     let dir = tempfile::tempdir().unwrap();
     let server = start(config(dir.path())).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let patient = Client::builder().timeout(LONG).total_timeout(LONG).follow_members(false);
-    let silent = patient.build([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+    let silent = patient()
+        .follow_members(false)
+        .build([format!("http://{}", listener.local_addr().unwrap())])
+        .unwrap();
     let file = dir.path().join("first");
     let stuck = tokio::spawn(async move { silent.backup(file).await });
-    let _connection = soon(listener.accept()).await.unwrap();
+    let _connection = wait_for("a connection", listener.accept()).await.unwrap();
 
     let client = server.client();
     let mut same_file = Box::pin(client.backup(dir.path().join("data/../first")));
     tokio::select! {
         _ = &mut same_file => panic!("two backups write the same file"),
-        other = soon(client.backup(dir.path().join("second"))) => other.unwrap(),
+        other = wait_for("the other backup", client.backup(dir.path().join("second"))) => other.unwrap(),
     }
     assert!(!stuck.is_finished() && !dir.path().join("first").exists());
     stuck.abort();
-    soon(same_file).await.unwrap();
+    wait_for("the backup to the same file", same_file).await.unwrap();
 }
 
 #[tokio::test]
 async fn keys_that_were_released_during_an_outage_are_deleted_after_it() {
     let mut server = Single::start(Product::Quorate, &[]);
-    let v2 = Client::new([&server.client_url]).unwrap();
+    let v2 = patient().build([&server.client_url]).unwrap();
     let v3 = v2.v3();
     let (old_service, leadership, service, lock, dropped) = tokio::try_join!(
         v2.keep_alive("/a", "", LONG),
@@ -127,5 +131,6 @@ async fn keys_that_were_released_during_an_outage_are_deleted_after_it() {
     let released = tokio::join!(old_service.stop(), leadership.resign(), service.stop(), lock.release());
     assert!(matches!(released, (Err(_), Err(_), Err(_), Err(_))), "{released:?}");
     server.restart();
-    eventually(async || v3.range(Keys::all()).await.is_ok_and(|found| found.kvs.is_empty())).await;
+    eventually("the deletions", async || v3.range(Keys::all()).await.is_ok_and(|found| found.kvs.is_empty()))
+        .await;
 }

@@ -1,7 +1,8 @@
 //! A program recovers its cluster after the loss of the quorum.
 
-use super::{eventually, soon, start};
+use super::start;
 use crate::support::process::free_port;
+use crate::support::wait::{eventually, wait_for};
 use quorate::{Config, RecoverError, Server, StopCause};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -16,25 +17,28 @@ async fn the_survivor_continues_alone_and_a_lost_member_joins_it_at_its_next_sta
             .without_client_port()
     });
     let (mut survivor, lost, other) = tokio::join!(start(a), start(b.clone()), start(c));
-    survivor.client().set("/key", "kept").await.unwrap();
+    eventually("a write", async || survivor.client().set("/key", "kept").await).await;
     // The lost member must have applied what it needs to believe the survivor later.
     assert_eq!(lost.client().get("/key").await.unwrap().value, "kept");
-    let refusal = soon(survivor.plan_recovery()).await.unwrap_err();
+    let refusal = wait_for("a refusal", survivor.plan_recovery()).await.unwrap_err();
     assert!(refusal.to_string().contains("has a leader"), "{refusal}");
 
-    let (first, second) = tokio::join!(soon(lost.shutdown()), soon(other.shutdown()));
+    let (first, second) =
+        tokio::join!(wait_for("a shutdown", lost.shutdown()), wait_for("a shutdown", other.shutdown()));
     first.and(second).unwrap();
-    eventually(async || survivor.plan_recovery().await.is_ok()).await;
-    let plan = survivor.plan_recovery().await.unwrap();
+    let plan = eventually("a plan", async || survivor.plan_recovery().await).await;
     assert_eq!(plan.missing().len(), 2, "{plan}");
-    soon(survivor.recover(&plan)).await.unwrap();
-    soon(survivor.ready()).await.unwrap();
+    wait_for("the recovery", survivor.recover(&plan)).await.unwrap();
+    wait_for("readiness", survivor.ready()).await.unwrap();
     survivor.client().set("/later", "written").await.unwrap();
-    assert!(matches!(soon(survivor.recover(&plan)).await, Err(RecoverError::Refused(_))));
+    assert!(matches!(wait_for("a refusal", survivor.recover(&plan)).await, Err(RecoverError::Refused(_))));
 
-    let old = soon(Server::start(b.clone())).await.unwrap();
-    assert_eq!(soon(old.ended()).await.unwrap_err().cause(), StopCause::Superseded);
-    soon(old.shutdown()).await.unwrap_err();
+    let old = wait_for("the start", Server::start(b.clone())).await.unwrap();
+    assert_eq!(
+        wait_for("the end of the member", old.ended()).await.unwrap_err().cause(),
+        StopCause::Superseded
+    );
+    wait_for("the shutdown", old.shutdown()).await.unwrap_err();
     let joined = start(b).await;
     assert_eq!(joined.client().get("/key").await.unwrap().value, "kept");
     assert_eq!(joined.client().get("/later").await.unwrap().value, "written");

@@ -1,20 +1,22 @@
 //! Views of a cluster that is replaced, compacted, or without a quorum.
 
-use super::{config, eventually, soon, start, until};
+use super::{config, start, until, with_default_timeout};
+use crate::client::patient;
 use crate::support::cluster::configs;
 use crate::support::http::Request;
 use crate::support::single::{Product, Single};
+use crate::support::wait::{eventually, wait_for, wait_until};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
+use quorate::Server;
 use quorate::v3::Keys;
-use quorate::{Client, Server};
 use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn views_notice_a_wiped_cluster_that_has_reached_or_passed_their_position() {
     for keys in [&["/s/a"][..], &["/s/a", "/s/b"]] {
         let mut server = Single::start(Product::Quorate, &[]);
-        let client = Client::new([&server.client_url]).unwrap();
+        let client = patient().build([&server.client_url]).unwrap();
         let mut v2 = client.follow("/s").await.unwrap();
         let mut v3 = client.v3().follow(Keys::prefix("/s/")).await.unwrap();
         client.set("/s/gone", "").await.unwrap();
@@ -30,9 +32,9 @@ async fn views_notice_a_wiped_cluster_that_has_reached_or_passed_their_position(
             let put = Request::new("PUT", format!("/v2/keys{key}?value=1"));
             assert_eq!(server.connect().request(&put).unwrap().status, 201);
         }
-        while paused.elapsed() < Duration::from_secs(3) || !v2.is_stale() || !v3.is_stale() {
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait_until("stale views", || {
+            paused.elapsed() >= Duration::from_secs(3) && v2.is_stale() && v3.is_stale()
+        });
 
         tokio::join!(until(&mut v2, |view| !view.is_stale()), until(&mut v3, |view| !view.is_stale()));
         assert_eq!(v3.current().iter().map(|kv| &kv.key).collect::<Vec<_>>(), keys);
@@ -49,7 +51,7 @@ async fn a_view_starts_although_compactions_come_between_its_pages() {
         v3.put(format!("/s/{at}"), "").await.unwrap();
     }
     let mut following = Box::pin(v3.follow(Keys::prefix("/s/")));
-    let view = soon(async {
+    let view = wait_for("the view", async {
         loop {
             // Each poll gets at most one page.
             if let Some(view) = (&mut following).now_or_never() {
@@ -64,16 +66,16 @@ async fn a_view_starts_although_compactions_come_between_its_pages() {
 #[tokio::test]
 async fn a_view_can_start_stale_after_a_restart_without_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
-    let configs = configs(dir.path(), 2);
+    let configs: Vec<_> = configs(dir.path(), 2).into_iter().map(with_default_timeout).collect();
     let servers = join_all(configs.iter().cloned().map(start)).await;
-    eventually(async || servers[0].client().v3().put("/s/old", "").await.is_ok()).await;
+    eventually("a write", async || servers[0].client().v3().put("/s/old", "").await.is_ok()).await;
     for server in servers.into_iter().rev() {
         server.shutdown().await.unwrap();
     }
 
     let alone = Server::start(configs[0].clone()).await.unwrap();
     let mut views = Vec::new();
-    for client in [alone.client(), Client::new(alone.client_urls()).unwrap()] {
+    for client in [alone.client(), patient().build(alone.client_urls()).unwrap()] {
         let v2 = client.follow_allow_stale("/s").await.unwrap();
         let v3 = client.v3().follow_allow_stale(Keys::prefix("/s/")).await.unwrap();
         assert!(v2.is_stale() && v2.current().get("/s/old").is_some());
@@ -82,7 +84,7 @@ async fn a_view_can_start_stale_after_a_restart_without_a_quorum() {
     }
 
     let second = start(configs[1].clone()).await;
-    eventually(async || second.client().v3().put("/s/new", "").await.is_ok()).await;
+    eventually("a write", async || second.client().v3().put("/s/new", "").await.is_ok()).await;
     for (v2, v3) in &mut views {
         until(v2, |view| !view.is_stale() && view.current().len() == 2).await;
         until(v3, |view| !view.is_stale() && view.current().len() == 2).await;

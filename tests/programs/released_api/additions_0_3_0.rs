@@ -1,5 +1,6 @@
 //! Uses what 0.3.0 has added to the API, as far as its examples do not.
 
+use crate::support::process::LONG_ELECTION_TIMEOUT;
 use quorate::v3::{KeyValue, Keys, Lock};
 use quorate::{Config, Error, KeepAlive, Node, Server, Snapshot, StopCause, View};
 use std::path::Path;
@@ -10,7 +11,9 @@ type Result = std::result::Result<(), Box<dyn std::error::Error>>;
 const TTL: Duration = Duration::from_secs(60);
 
 fn config(dir: &Path) -> Config {
-    Config::new("n1", dir).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0))
+    let mut config = Config::new("n1", dir);
+    config.election_timeout = LONG_ELECTION_TIMEOUT;
+    config.client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0))
 }
 
 #[tokio::test(flavor = "multi_thread")]

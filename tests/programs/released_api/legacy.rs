@@ -1,6 +1,6 @@
 //! The parts of `quorate::legacy` that the examples do not use.
 
-use crate::support::process::free_port;
+use crate::support::process::{LONG_ELECTION_TIMEOUT, free_port};
 use futures_util::StreamExt as _;
 use quorate::client::{self, EndpointError, FailureKind, GetOptions, WatchOptions};
 use quorate::legacy::{Client, Config, InitialMember, Node, StartError, Watch as _};
@@ -17,6 +17,7 @@ fn config(dir: &Path) -> Config {
         .unwrap();
     config.initial_cluster =
         vec![InitialMember { name: "n1".into(), peer_urls: config.listen_peer_urls.clone() }];
+    config.election_timeout = LONG_ELECTION_TIMEOUT;
     config
 }
 

@@ -2,6 +2,7 @@
 //! `deploy/v3.md`, in its order.
 
 use super::client::{self, Client, Stream, b64, list, number, prefix, revision, text};
+use crate::client::DEFAULT_ELECTION_FLAG;
 use crate::support::http::Request;
 use crate::support::single::Single;
 use serde_json::{Value, json};
@@ -15,7 +16,11 @@ struct Both {
 
 impl Both {
     async fn start() -> Self {
-        let (member, v3) = client::start(&[]).await;
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(flags: &[&str]) -> Self {
+        let (member, v3) = client::start(flags).await;
         Self { member, watch: v3.watch(prefix("")).await, v3 }
     }
 
@@ -213,7 +218,8 @@ async fn v3_deletes_keys_or_revokes_a_lease() {
 
 #[tokio::test]
 async fn v3_lets_a_lease_expire() {
-    let mut both = Both::start().await;
+    let mut both = Both::start_with(&[DEFAULT_ELECTION_FLAG]).await;
+    // The clock of the cluster stops during a pause, so the lease lasts until the put.
     both.put_with_lease(&["/b", "/a"], 3).await;
     both.expect_v3_events(&["2 PUT /b", "2 PUT /a", "3 DELETE /a", "3 DELETE /b"]).await;
     assert_eq!([3, 4].map(|index| both.v2_event(index)), ["expire /a", "expire /b"]);

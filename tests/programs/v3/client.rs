@@ -1,6 +1,7 @@
 //! A client that takes and returns JSON for both protocols, and can also send any bytes.
 
 use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG, wait_for};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
@@ -15,12 +16,9 @@ use quorate::internals::proto::v3::DESCRIPTORS;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::LazyLock;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
-
-pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let mut pool = DescriptorPool::decode(DESCRIPTORS).unwrap();
@@ -90,7 +88,7 @@ impl Client {
         tokio::spawn(connection);
         // reqwest requires a provider, even without TLS.
         _ = rustls::crypto::ring::default_provider().install_default();
-        let http = reqwest::Client::builder().no_proxy().read_timeout(TIMEOUT).build().unwrap();
+        let http = reqwest::Client::builder().no_proxy().read_timeout(HANG).build().unwrap();
         Self { address, grpc, http, metadata: Vec::new() }
     }
 
@@ -201,13 +199,13 @@ impl Stream {
 
     /// Returns the next response, and at the end `code` and `message`. It is cancel safe.
     pub async fn next(&mut self) -> Value {
-        let next = tokio::time::timeout(TIMEOUT, self.receive()).await.expect("a response");
+        let next = wait_for("a response", self.receive()).await;
         next.unwrap_or_else(|status| json!({"code": status.code() as i32, "message": status.message()}))
     }
 
     /// Returns the head and the frames of the response, in place of its messages. The call goes on.
     pub async fn raw(&mut self) -> hyper::Response<Incoming> {
-        tokio::time::timeout(TIMEOUT, &mut self.head).await.expect("a head").unwrap()
+        wait_for("a head", &mut self.head).await.unwrap()
     }
 
     async fn receive(&mut self) -> Result<Value, Status> {

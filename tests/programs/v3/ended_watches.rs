@@ -2,6 +2,7 @@
 
 use super::client::{Client, Stream, b64, list, number, revision, start};
 use super::members::connect;
+use crate::client::use_default_election_timeout;
 use crate::support::cluster::Cluster;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ pub async fn last_words(stream: &mut Stream) -> (Vec<(i64, i64)>, Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_cut_off_sends_progress_only_to_watches_that_expect_it() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, use_default_election_timeout).await;
     let client = connect(&cluster, 0).await;
     let (go, java) = (as_library(&client, GO), as_library(&client, "grpc-java-netty/1.70.0"));
     let mut own = as_library(&client, "quorate/0.3.0");
@@ -72,7 +73,7 @@ async fn a_member_that_is_cut_off_sends_progress_only_to_watches_that_expect_it(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_go_client_is_told_to_repeat_a_login_and_only_if_it_needs_no_leader() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, use_default_election_timeout).await;
     let client = connect(&cluster, 0).await;
     let (go, java) = (as_library(&client, GO), as_library(&client, "grpc-java-netty/1.70.0"));
     let mut strict = go.clone();
@@ -93,7 +94,7 @@ async fn only_the_go_client_is_told_to_repeat_a_login_and_only_if_it_needs_no_le
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_could_not_resume_stays_at_a_member_that_is_cut_off() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, use_default_election_timeout).await;
     let go = as_library(&connect(&cluster, 0).await, GO);
     let outdated = watch(&go, &[("quiet", 0)]).await;
     go.put("other", "").await;
@@ -115,7 +116,7 @@ async fn a_watch_that_could_not_resume_stays_at_a_member_that_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_comes_back_stays_twice_as_long() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, use_default_election_timeout).await;
     let go = as_library(&connect(&cluster, 0).await, GO);
     go.put("other", "").await;
     let mut first = watch(&go, &[("quiet", 0)]).await;

@@ -1,22 +1,14 @@
 //! The services Cluster and Maintenance.
 
-use super::client::{Client, TIMEOUT, b64, list, number, prefix, start};
+use super::client::{Client, b64, list, number, prefix, start};
 use crate::support::cluster::{Cluster, configs};
+use crate::support::wait::{eventually, wait_for};
 use quorate::Server;
 use quorate::config::ClusterState;
 use serde_json::json;
-use std::time::{Duration, Instant};
 
 pub async fn connect(cluster: &Cluster, at: usize) -> Client {
     Client::connect(([127, 0, 0, 1], cluster.members[at].config.listen_client_urls[0].port()).into()).await
-}
-
-pub async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let started = Instant::now();
-    while !condition().await {
-        assert!(started.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,7 +36,7 @@ async fn a_learner_joins_is_promoted_and_replaces_the_leader() {
         assert_eq!(first.call(method, request).await["message"], format!("etcdserver: {error}"));
     }
     let server = Server::start(config).await.unwrap();
-    server.ready().await.unwrap();
+    wait_for("readiness", server.ready()).await.unwrap();
     let second = Client::connect(([127, 0, 0, 1], server.client_urls()[0].port()).into()).await;
     assert_eq!(second.ok("Status", json!({})).await["isLearner"], true);
     let promoted = first.ok("MemberPromote", json!({"ID": id})).await;
@@ -71,14 +63,14 @@ async fn an_alarm_ends_with_its_cause() {
     let (_member, client) = start(&["-quota-backend-bytes", "100000"]).await;
     let alarm = async || client.ok("Alarm", json!({})).await["alarms"][0]["alarm"].clone();
     client.put("/large", &"x".repeat(200_000)).await;
-    eventually("the alarm begins", async || alarm().await == "NOSPACE").await;
+    eventually("the alarm", async || alarm().await == "NOSPACE").await;
     let refused = client.call("Put", json!({"key": b64("/more")})).await;
     assert_eq!(refused["message"], "etcdserver: mvcc: database space exceeded");
     assert_eq!(list(&client.ok("Status", json!({})).await["errors"]).len(), 1);
     client.ok("Defragment", json!({})).await;
     assert_eq!(alarm().await, "NOSPACE", "there is nothing to defragment");
     client.ok("DeleteRange", prefix("/")).await;
-    eventually("the alarm ends", async || alarm().await.is_null()).await;
+    eventually("the end of the alarm", async || alarm().await.is_null()).await;
     client.put("/more", "1").await;
 }
 
@@ -89,10 +81,10 @@ async fn a_new_leader_does_not_restart_a_lease() {
     let client = connect(&cluster, (leader + 1) % 3).await;
     client.grant(7, 600).await;
     let ttl = async || number(&client.ok("LeaseTimeToLive", json!({"ID": 7})).await["TTL"]);
-    eventually("time passes", async || ttl().await < 596).await;
+    eventually("a lower TTL", async || ttl().await < 596).await;
     client.put("/k", "the log records this time").await;
     cluster.stop(leader).await;
-    eventually("there is a new leader", async || {
+    eventually("a new leader", async || {
         client.call("Put", json!({"key": b64("/k")})).await["code"].is_null()
     })
     .await;

@@ -1,10 +1,11 @@
 //! Compares `deploy/metrics.md` with the metrics of a member. `UPDATE_DOCS=1` rewrites its table.
 
-use super::members::{connect, eventually};
+use super::members::connect;
 use crate::support::certificates::Authority;
 use crate::support::cluster::Cluster;
 use crate::support::http::{Connection, Request};
 use crate::support::process::free_port;
+use crate::support::wait::eventually;
 use std::collections::BTreeSet;
 
 const TABLE_HEAD: &str = "| --- | --- | --- | --- |\n";
@@ -23,15 +24,16 @@ fn row(family: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_lists_all_metrics() {
     // Some metrics need a peer, a leader, a certificate, a limit or an earlier request.
-    let (mut cluster, dir) = (Cluster::start(2).await, tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
     Authority::new(dir.path(), "ca").issue("member", 1, &["127.0.0.1"]);
-    let config = &mut cluster.members[0].config;
-    config.client_tls.cert = Some(dir.path().join("member.crt"));
-    config.client_tls.key = Some(dir.path().join("member.key"));
-    config.listen_client_urls.push(format!("https://127.0.0.1:{}", free_port()).parse().unwrap());
-    let mut http = Connection::new(([127, 0, 0, 1], config.listen_client_urls[0].port()).into());
-    cluster.restart().await;
-    cluster.check("the restart").await;
+    let cluster = Cluster::start_with(2, |config| {
+        config.client_tls.cert = Some(dir.path().join("member.crt"));
+        config.client_tls.key = Some(dir.path().join("member.key"));
+        config.listen_client_urls.push(format!("https://127.0.0.1:{}", free_port()).parse().unwrap());
+    })
+    .await;
+    let port = cluster.members[0].config.listen_client_urls[0].port();
+    let mut http = Connection::new(([127, 0, 0, 1], port).into());
     connect(&cluster, 0).await.put("/k", "v").await;
     http.get("/version").unwrap();
     let user = serde_json::json!({"name": "u", "options": {"no_password": true}});
@@ -43,9 +45,12 @@ async fn the_page_lists_all_metrics() {
         let port = cluster.members[cluster.leader().await].config.listen_client_urls[0].port();
         Connection::new(([127, 0, 0, 1], port).into()).get("/metrics").unwrap().text()
     };
-    eventually("a new leader measures the lag", async || of_leader().await.contains("quorate_follower_lag"))
-        .await;
-    let text = http.get("/metrics").unwrap().text() + &of_leader().await;
+    // A new leader has not measured the lag yet, and a slow member leaves out the quotas.
+    let text = eventually("the lag and the quotas", async || {
+        let text = http.get("/metrics").unwrap().text() + &of_leader().await;
+        (text.contains("quorate_follower_lag") && text.contains("quorate_prefix_bytes")).then_some(text)
+    })
+    .await;
     let rows: BTreeSet<String> = text.split("# HELP ").skip(1).map(row).collect();
 
     let path = "deploy/metrics.md";

@@ -10,6 +10,7 @@ mod members;
 mod metrics;
 mod port;
 mod rust_client;
+mod silent_clients;
 mod streams;
 mod users;
 mod wire;

@@ -1,10 +1,10 @@
 //! The client port: the limits of HTTP/2, and the flags that open and close routes.
 
-use super::client::{Client, TIMEOUT, frame, list, prefix, start};
-use super::members::eventually;
+use super::client::{Client, frame, list, prefix, start};
 use crate::support::cluster::Cluster;
 use crate::support::http::{Connection, Request};
 use crate::support::process::free_port;
+use crate::support::wait::{HANG, eventually, wait_for};
 use quorate::internals::frontend::{ServeConfig, serve};
 use serde_json::json;
 use std::collections::HashMap;
@@ -18,8 +18,8 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const GOAWAY: u8 = 7;
+pub const PING: u8 = 6;
+pub const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
@@ -27,8 +27,20 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED_WITH_PRIORITY: u8 = 0x28;
 
+/// With these settings, no timeout closes a connection while a test waits.
+pub fn long_timeouts() -> ServeConfig {
+    let never = 2 * HANG;
+    ServeConfig {
+        header_timeout: never,
+        body_timeout: never,
+        idle_timeout: never,
+        write_stall_timeout: never,
+        ..ServeConfig::default()
+    }
+}
+
 /// Starts a member with a further port that has these limits.
-async fn start_port(config: ServeConfig) -> (Cluster, SocketAddr) {
+pub async fn start_port(config: ServeConfig) -> (Cluster, SocketAddr) {
     let cluster = Cluster::start(1).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -41,10 +53,10 @@ fn encode(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A client that sends any frames, and never grants more of its window.
-struct Frames(TcpStream);
+pub struct Frames(TcpStream);
 
 impl Frames {
-    async fn connect(address: SocketAddr) -> Self {
+    pub async fn connect(address: SocketAddr) -> Self {
         let mut client = Self(TcpStream::connect(address).await.unwrap());
         client.0.set_nodelay(true).unwrap();
         for piece in ["P", "RI * HT", "TP/2.0\r\n\r\nSM\r\n\r\n"] {
@@ -63,12 +75,12 @@ impl Frames {
         client
     }
 
-    async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+    pub async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
         // The server may have closed the connection already.
         _ = self.0.write_all(&encode(kind, flags, stream, payload)).await;
     }
 
-    async fn open(&mut self, stream: u32, path: &str) {
+    pub async fn open(&mut self, stream: u32, path: &str) {
         let mut block = Vec::new();
         for (name, value) in
             [(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")]
@@ -91,14 +103,14 @@ impl Frames {
     }
 
     /// Returns the payload of the next frame of this type, or `None` if the connection ends first.
-    async fn next(&mut self, kind: u8) -> Option<Vec<u8>> {
+    pub async fn next(&mut self, kind: u8) -> Option<Vec<u8>> {
         Some(self.next_with_stream(kind).await?.1)
     }
 
     async fn next_with_stream(&mut self, kind: u8) -> Option<(u32, Vec<u8>)> {
         loop {
             let mut head = [0; 9];
-            tokio::time::timeout(TIMEOUT, self.0.read_exact(&mut head)).await.expect("a frame").ok()?;
+            wait_for("a frame", self.0.read_exact(&mut head)).await.ok()?;
             let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
             self.0.read_exact(&mut payload).await.ok()?;
             if head[3] == kind {
@@ -107,14 +119,14 @@ impl Frames {
         }
     }
 
-    async fn closed(mut self) {
+    pub async fn closed(mut self) {
         assert_eq!(self.next(u8::MAX).await, None);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_frames_close_only_their_connection() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let client = Client::connect(address).await;
     for (kind, flags, stream, payload) in [
         (DATA, 0, 0, &b"x"[..]),
@@ -145,7 +157,7 @@ async fn any_authority_is_accepted() {
     // In HPACK: the method, the scheme and the path come before the authority, the content type after it.
     const BEFORE: &[u8] = b"\x83\x86\x04\x1c/grpc.health.v1.Health/Check";
     const AFTER: &[u8] = b"\x0f\x10\x10application/grpc";
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut frames = Frames::connect(address).await;
     let long = [&b"\x41\x7f\x49"[..], &[b'/'; 200]].concat();
     let authorities: [&[u8]; 8] = [
@@ -181,7 +193,7 @@ async fn a_burst_of_small_messages_is_answered() {
     const MESSAGES: usize = 10_000;
     let renew = (1, "/etcdserverpb.Lease/LeaseKeepAlive", frame(b"\x08\x07"));
     let watch = (3, "/etcdserverpb.Watch/Watch", frame(b"\x0a\x03\x0a\x01k"));
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     for (calls, is_one_write) in [
         (&[&renew][..], true),
         (&[&watch], true),
@@ -221,7 +233,7 @@ async fn a_burst_of_small_messages_is_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_messages_for_a_call_that_has_ended_do_not_close_the_connection() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect_with_windows(address).await;
     client.open(1, "/no.Such/Method").await;
     client.next(HEADERS).await.unwrap();
@@ -231,7 +243,7 @@ async fn small_messages_for_a_call_that_has_ended_do_not_close_the_connection() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_frames_are_ignored() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect(address).await;
     client.open(1, "/etcdserverpb.KV/Range").await;
     client.0.write_all(&encode(DATA, 0, 1, b"").repeat(1000)).await.unwrap();
@@ -242,7 +254,7 @@ async fn empty_frames_are_ignored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_wait_use_up_the_window_of_their_stream() {
     const FLOW_CONTROL_ERROR: [u8; 4] = [0, 0, 0, 3];
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect_with_windows(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window for responses
     client.open(1, "/etcdserverpb.Watch/Watch").await;
@@ -256,7 +268,7 @@ async fn requests_that_wait_use_up_the_window_of_their_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_ends_early_returns_the_window_of_its_connection() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect_with_windows(address).await;
     // Three times the window.
     for stream in (1..400).step_by(2) {
@@ -276,7 +288,7 @@ async fn calls_that_were_cancelled_before_the_member_saw_them_do_not_close_the_c
     // In HPACK: the method, the scheme, and the path and the content type for the dynamic table.
     const FIRST: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x5f\x10application/grpc";
     const LATER: &[u8] = b"\x83\x86\xbf\xbe";
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect_with_windows(address).await;
     let mut burst = Vec::new();
     for stream in (1..24_000).step_by(2) {
@@ -289,7 +301,7 @@ async fn calls_that_were_cancelled_before_the_member_saw_them_do_not_close_the_c
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_that_read_nothing_do_not_block_their_connection() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     let mut client = Frames::connect_with_windows(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window for responses
     let requests = frame(b"\x0a\x03\x0a\x01k").repeat(1600);
@@ -315,7 +327,7 @@ async fn streams_that_read_nothing_do_not_block_their_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_response_does_not_wait_for_large_ones() {
-    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let (_cluster, address) = start_port(long_timeouts()).await;
     Client::connect(address).await.put("l", &"x".repeat(1_000_000)).await;
     let mut client = Frames::connect(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0]).await; // only the connection's window is small
@@ -332,7 +344,7 @@ async fn a_small_response_does_not_wait_for_large_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_heads_count_as_slow_clients() {
     let (_cluster, address) =
-        start_port(ServeConfig { client_memory_bytes: 50 << 10, ..ServeConfig::default() }).await;
+        start_port(ServeConfig { client_memory_bytes: 50 << 10, ..long_timeouts() }).await;
     let mut client = Frames::connect(address).await;
     client.send(HEADERS, 0, 1, b"\x83").await;
     client.closed().await;
@@ -341,7 +353,7 @@ async fn unfinished_heads_count_as_slow_clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unread_response_of_another_route_loses_only_its_stream() {
     let write_stall_timeout = Duration::from_millis(100);
-    let (_cluster, address) = start_port(ServeConfig { write_stall_timeout, ..ServeConfig::default() }).await;
+    let (_cluster, address) = start_port(ServeConfig { write_stall_timeout, ..long_timeouts() }).await;
     let mut client = Frames::connect(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await;
     client.send(HEADERS, END_HEADERS | END_STREAM, 1, b"\x82\x86\x04\x09/v2/keys/").await;
@@ -350,24 +362,11 @@ async fn an_unread_response_of_another_route_loses_only_its_stream() {
     assert!(client.call(3, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
 }
 
-#[tokio::test]
-async fn a_client_that_answers_no_ping_loses_its_connection() {
-    let (member, client) = start(&["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=2s"]).await;
-    let mut watch = client.watch(prefix("/k")).await;
-    let mut silent = Frames::connect(member.address).await;
-    silent.open(1, "/etcdserverpb.Watch/Watch").await;
-    silent.next(PING).await.unwrap();
-    silent.closed().await;
-    client.put("/k", "v").await;
-    assert_eq!(list(&watch.next().await["events"]).len(), 1);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_beyond_the_limits_are_refused() {
     const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
     let (_cluster, address) =
-        start_port(ServeConfig { max_streams: 100, client_memory_bytes: 1 << 20, ..ServeConfig::default() })
-            .await;
+        start_port(ServeConfig { max_streams: 100, client_memory_bytes: 1 << 20, ..long_timeouts() }).await;
     let greedy = Client::connect(address).await;
     let mut watches = Vec::new();
     let refusal = loop {
@@ -384,7 +383,7 @@ async fn streams_beyond_the_limits_are_refused() {
         assert_eq!(list(&watch.next().await["events"]).len(), 1);
     }
 
-    let (_cluster, address) = start_port(ServeConfig { max_streams: 2, ..ServeConfig::default() }).await;
+    let (_cluster, address) = start_port(ServeConfig { max_streams: 2, ..long_timeouts() }).await;
     let mut frames = Frames::connect(address).await;
     for stream in [1, 3, 5] {
         frames.open(stream, "/etcdserverpb.Watch/Watch").await;
@@ -396,8 +395,7 @@ async fn streams_beyond_the_limits_are_refused() {
 async fn the_number_of_streams_follows_the_memory() {
     const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
     for (client_memory_bytes, expected) in [(32 << 20, 10_000_u32), (2 << 30, 65_536)] {
-        let (_cluster, address) =
-            start_port(ServeConfig { client_memory_bytes, ..ServeConfig::default() }).await;
+        let (_cluster, address) = start_port(ServeConfig { client_memory_bytes, ..long_timeouts() }).await;
         let settings = Frames::connect(address).await.next(SETTINGS).await.unwrap();
         let limit = settings.chunks(6).find_map(|setting| setting.strip_prefix(&MAX_CONCURRENT_STREAMS));
         assert_eq!(limit, Some(&expected.to_be_bytes()[..]));
@@ -407,7 +405,7 @@ async fn the_number_of_streams_follows_the_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_takes_no_responses_loses_its_connection() {
     let (_cluster, address) =
-        start_port(ServeConfig { client_memory_bytes: 4 << 20, ..ServeConfig::default() }).await;
+        start_port(ServeConfig { client_memory_bytes: 4 << 20, ..long_timeouts() }).await;
     let client = Client::connect(address).await;
     client.put("k", &"x".repeat(500_000)).await;
     let mut frames = Frames::connect(address).await;
@@ -427,7 +425,7 @@ async fn the_core_thread_serves_only_small_calls_for_keys_one_at_a_time() {
     const RANGE: &str = "/etcdserverpb.KV/Range";
     const SMALL: &[u8] = b"\x0a\x01k";
     let core = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let config = ServeConfig { core_runtime: Some(core.handle().clone()), ..ServeConfig::default() };
+    let config = ServeConfig { core_runtime: Some(core.handle().clone()), ..long_timeouts() };
     let (running, stopped) = tokio::sync::oneshot::channel::<()>();
     let core = std::thread::spawn(move || drop(core.block_on(stopped)));
     let (_cluster, address) = start_port(config).await;
@@ -492,26 +490,6 @@ async fn the_core_thread_serves_only_small_calls_for_keys_one_at_a_time() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn only_a_connection_without_streams_is_idle() {
-    let second = Duration::from_secs(1);
-    let (cluster, address) = start_port(ServeConfig {
-        idle_timeout: 2 * second,
-        header_timeout: second,
-        ..ServeConfig::default()
-    })
-    .await;
-    let client = Client::connect(address).await;
-    let mut watch = client.watch(prefix("/k")).await;
-    let mut idle = Frames::connect(address).await;
-    idle.send(PING, 0, 0, b"12345678").await;
-    assert_eq!(idle.next(PING).await.unwrap(), b"12345678");
-    assert!(idle.next(GOAWAY).await.is_some());
-    idle.closed().await;
-    cluster.handle(0).set("/k", "v", None).await.unwrap();
-    assert_eq!(list(&watch.next().await["events"]).len(), 1);
-}
-
 #[tokio::test]
 async fn flags_choose_the_version_and_close_v2() {
     for (flag, version, v2_status) in [
@@ -557,7 +535,7 @@ async fn calls_appear_in_the_log_the_metrics_and_top() {
     let (member, client) = start(&["-log-level", "info,access=debug"]).await;
     client.get("/_etcd/registry/secret").await;
     client.put("/busy", "1").await;
-    eventually("the call is logged", async || member.process.log_text().contains("/etcdserverpb.KV/Put"))
+    eventually("the call in the log", async || member.process.log_text().contains("/etcdserverpb.KV/Put"))
         .await;
     for text in [member.process.log_text(), member.connect().get("/debug/requests").unwrap().text()] {
         assert!(text.contains("/busy") && !text.contains("registry/secret"), "{text}");

@@ -1,24 +1,25 @@
 //! One program for every kind of `quorate::v3::Client`: an embedded member, and gRPC to Quorate and to an etcd.
 
-use super::client::{Client as Admin, TIMEOUT, prefix, with};
+use super::client::{Client as Admin, prefix, with};
+use crate::client::{DEFAULT_ELECTION_FLAG, LONG, patient};
 use crate::support::certificates::Authority;
 use crate::support::http::Connection;
 use crate::support::member::{Member, new_members, start_all};
 use crate::support::process::free_port;
+use crate::support::wait::{HANG, eventually, wait_for};
 use futures_util::future::try_join_all;
 use quorate::v3::{Bytes, Client, Compare, Event, Is, KeyValue, Keys, LeaseId, OpResult, Watch};
 use quorate::{ClientBuilder, Config, Error, Server};
 use rustix::process::Signal;
 use serde_json::json;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// What every client must be able to do.
+/// What every client must be able to do. The short lease needs the default election timeout.
 async fn use_client(v3: &Client) -> Result<(), Error> {
     v3.delete(Keys::all()).await?;
     read_and_write(v3).await?;
@@ -33,7 +34,7 @@ fn keys(kvs: &[KeyValue]) -> Vec<&[u8]> {
 }
 
 async fn next(watch: &mut Watch) -> Result<Event, Error> {
-    timeout(TIMEOUT, watch.next()).await.expect("there is an event").expect("the watch has not ended")
+    wait_for("an event", watch.next()).await.expect("the watch has not ended")
 }
 
 async fn read_and_write(v3: &Client) -> Result<(), Error> {
@@ -186,15 +187,11 @@ async fn watch_and_compact(v3: &Client) -> Result<(), Error> {
 
 async fn use_leases(v3: &Client) -> Result<(), Error> {
     let mut events = v3.watch(Keys::prefix("/l/")).await?;
-    let kept = v3.grant(Duration::from_millis(3500)).await?;
-    assert_eq!(kept.ttl, Duration::from_secs(4));
-    let keeper = tokio::spawn({
-        let v3 = v3.clone();
-        async move { v3.keep_alive(kept).await }
-    });
-    // It begins later and lasts longer, so the other one has outlived its time when it expires.
-    let expiring = v3.grant(Duration::from_secs(5)).await?;
-    for (key, lease) in [("/l/b", kept), ("/l/a", kept), ("/l/expiring", expiring)] {
+    let kept = v3.grant(Duration::from_millis(599_500)).await?;
+    assert_eq!(kept.ttl, LONG);
+    for key in ["/l/b", "/l/a", "/l/expiring"] {
+        // The clock of the cluster stops during a pause, so the short lease lasts until the put.
+        let lease = if key == "/l/expiring" { v3.grant(Duration::from_secs(5)).await? } else { kept };
         v3.put(key, "1").lease(lease.id).await?;
         assert_eq!(next(&mut events).await?.kv.lease, Some(lease.id));
     }
@@ -207,11 +204,22 @@ async fn use_leases(v3: &Client) -> Result<(), Error> {
     v3.revoke(kept.id).await?;
     assert_eq!(v3.range(Keys::prefix("/l/")).await?.count, 0);
     let gone = Error::NotFound("the lease".to_owned());
-    assert_eq!(timeout(TIMEOUT, keeper).await.unwrap().unwrap(), gone);
+    assert_eq!(wait_for("the end of the renewals", v3.keep_alive(kept)).await, gone);
     assert_eq!(v3.renew(kept.id).await.unwrap_err(), gone);
     assert_eq!(v3.time_to_live(kept.id).await.unwrap_err(), gone);
     assert_eq!(v3.revoke(kept.id).await.unwrap_err(), gone);
     assert_eq!(v3.put("/l/a", "1").lease(kept.id).await.unwrap_err(), gone);
+    Ok(())
+}
+
+async fn keep_a_lease_alive(v3: &Client) -> Result<(), Error> {
+    let lease = v3.grant(Duration::from_secs(4)).await?;
+    let mut keeper = Box::pin(v3.keep_alive(lease));
+    let ended = timeout(lease.ttl * 3 / 2, &mut keeper).await;
+    assert!(ended.is_err(), "{ended:?}");
+    // This fails if the lease has expired.
+    v3.revoke(lease.id).await?;
+    assert_eq!(wait_for("the end of the renewals", keeper).await, Error::NotFound("the lease".to_owned()));
     Ok(())
 }
 
@@ -256,59 +264,46 @@ impl Members {
         let urls: Vec<_> = all.iter().map(|member| member.client_url.clone()).collect();
         for (url, member) in urls.iter().zip(&all) {
             let v3 = client.clone().follow_members(false).build([url]).unwrap().v3();
-            let started = Instant::now();
-            while let Err(error) = v3.get("ready").await {
-                assert!(started.elapsed() < TIMEOUT, "{error}\n{}", member.process.log_tail());
-                sleep(PAUSE).await;
-            }
+            eventually("a read", async || {
+                v3.get("ready").await.map_err(|error| (error, member.process.log_tail()))
+            })
+            .await;
         }
         Self { all, urls, _dir: dir }
     }
 
     async fn plain(program: &str, size: usize) -> Self {
-        Self::start(program, size, "http", &[], ClientBuilder::default()).await
+        Self::start(program, size, "http", &[DEFAULT_ELECTION_FLAG.to_owned()], patient()).await
     }
 
     async fn leader(&self) -> usize {
-        let started = Instant::now();
-        for at in (0..self.all.len()).cycle() {
-            let status = Admin::connect(self.all[at].address).await.ok("Status", json!({})).await;
-            if status["leader"] == status["header"]["member_id"] {
-                return at;
+        eventually("a leader", async || {
+            for (at, member) in self.all.iter().enumerate() {
+                let status = Admin::connect(member.address).await.ok("Status", json!({})).await;
+                if status["leader"] == status["header"]["member_id"] {
+                    return Some(at);
+                }
             }
-            assert!(started.elapsed() < TIMEOUT, "there is no leader");
-            sleep(PAUSE).await;
-        }
-        unreachable!("there are members")
+            None
+        })
+        .await
     }
 }
 
 /// Repeats a write until it is confirmed.
 async fn put_surely(v3: &Client, key: &str) -> i64 {
-    let started = Instant::now();
-    loop {
-        match v3.put(key, "x").await {
-            Ok(put) => return put.revision,
-            Err(Error::MaybeApplied(_) | Error::NoQuorum(_) | Error::Unavailable(_))
-                if started.elapsed() < TIMEOUT => {}
-            Err(error) => panic!("{error}"),
-        }
-        sleep(PAUSE).await;
-    }
+    let put = async || v3.put(key, "x").await.inspect_err(|error| assert!(error.is_transient(), "{error}"));
+    Box::pin(eventually("a confirmed write", put)).await.revision
 }
 
 async fn without_tls(program: &str) {
     let members = Members::plain(program, 1).await;
-    let v3 = quorate::Client::new(&members.urls).unwrap().v3();
+    let v3 = patient().build(&members.urls).unwrap().v3();
     use_client(&v3).await.unwrap();
 
     // The member has no watches that the program has dropped, although the connection is still open.
-    let started = Instant::now();
     let metrics = || Connection::new(members.all[0].address).get("/metrics").unwrap().text();
-    while !metrics().contains("\netcd_debugging_mvcc_watcher_total 0\n") {
-        assert!(started.elapsed() < TIMEOUT, "{}", metrics());
-        sleep(PAUSE).await;
-    }
+    eventually("no watchers", async || metrics().contains("\netcd_debugging_mvcc_watcher_total 0\n")).await;
     // Watches that nobody reads do not block other calls.
     let unread = try_join_all((0..8).map(|_| v3.watch("/unread").into_future())).await.unwrap();
     for _ in 0..3 {
@@ -320,9 +315,9 @@ async fn without_tls(program: &str) {
 
     // A write goes to the next member if the first is certainly down.
     let nobody = format!("http://127.0.0.1:{}", free_port());
-    let second = quorate::Client::builder().follow_members(false).build([&nobody, &members.urls[0]]);
+    let second = patient().follow_members(false).build([&nobody, &members.urls[0]]);
     second.unwrap().v3().put("/k", "1").await.unwrap();
-    let down = quorate::Client::new([nobody]).unwrap().v3().put("/k", "1").await;
+    let down = patient().build([nobody]).unwrap().v3().put("/k", "1").await;
     assert!(matches!(down, Err(Error::Unavailable(_))), "{down:?}");
 }
 
@@ -336,8 +331,8 @@ async fn with_tls(program: &str) {
     let files = [("cert-file", "member.crt"), ("key-file", "member.key"), ("trusted-ca-file", "ca.crt")];
     let mut extra =
         files.map(|(flag, name)| format!("--{flag}={}", dir.path().join(name).display())).to_vec();
-    extra.push("--client-cert-auth".to_owned());
-    let anonymous = quorate::Client::builder().ca_pem(read("ca.crt"));
+    extra.extend(["--client-cert-auth", DEFAULT_ELECTION_FLAG].map(str::to_owned));
+    let anonymous = patient().ca_pem(read("ca.crt"));
     let certified = anonymous.clone().identity_pem(read("app.crt"), read("app.key"));
     let members = Members::start(program, 1, "https", &extra, certified.clone()).await;
     let url = &members.urls[0];
@@ -354,10 +349,10 @@ async fn with_tls(program: &str) {
 }
 
 async fn with_users(program: &str) {
-    let short_tokens = ["--auth-token-ttl=3".to_owned()];
-    let members = Members::start(program, 1, "http", &short_tokens, ClientBuilder::default()).await;
+    let short_tokens = ["--auth-token-ttl=3", DEFAULT_ELECTION_FLAG].map(str::to_owned);
+    let members = Members::start(program, 1, "http", &short_tokens, patient()).await;
     let client = |user: &str, password: &str| {
-        let builder = quorate::Client::builder().follow_members(false).credentials(user, password);
+        let builder = patient().follow_members(false).credentials(user, password);
         builder.build(&members.urls).unwrap().v3()
     };
     // These log in before there are users.
@@ -368,7 +363,7 @@ async fn with_users(program: &str) {
     let revision = ann.put("/ann/k", "2").await.unwrap().revision;
     watcher.get("/ann/k").await.unwrap();
 
-    let guest = quorate::Client::new(&members.urls).unwrap().v3();
+    let guest = patient().build(&members.urls).unwrap().v3();
     for denied in [
         ann.get("/secret").await.map(drop),
         ann.watch("/secret").after(revision).await.map(drop),
@@ -387,13 +382,14 @@ async fn with_users(program: &str) {
 async fn with_a_killed_leader(program: &str) {
     let mut members = Members::plain(program, 3).await;
     let leader = members.leader().await;
-    let v3 = quorate::Client::new([&members.urls[leader]]).unwrap().v3();
+    let v3 = patient().build([&members.urls[leader]]).unwrap().v3();
     let mut idle = v3.watch("/idle").await.unwrap();
     let compacted = [put_surely(&v3, "/other").await, put_surely(&v3, "/other").await][1];
-    let started = Instant::now();
-    while idle.revision() < compacted || !members.urls.iter().all(|url| format!("{v3:?}").contains(url)) {
-        assert!(timeout(PAUSE, idle.next()).await.is_err() && started.elapsed() < TIMEOUT, "{v3:?} {idle:?}");
-    }
+    eventually("progress, and the URLs of all members", async || {
+        assert!(timeout(Duration::from_millis(50), idle.next()).await.is_err(), "{idle:?}");
+        idle.revision() >= compacted && members.urls.iter().all(|url| format!("{v3:?}").contains(url))
+    })
+    .await;
     v3.compact(compacted).await.unwrap();
 
     let mut busy = v3.watch("/busy").await.unwrap();
@@ -422,25 +418,25 @@ async fn with_a_killed_leader(program: &str) {
     // Without a quorum, only stale reads work, and a lease is lost.
     let lease = v3.grant(Duration::from_secs(2)).await.unwrap();
     members.all[(leader + 1) % 3].process.kill();
-    let lost = timeout(TIMEOUT, v3.keep_alive(lease)).await.unwrap();
+    let lost = wait_for("the lost lease", v3.keep_alive(lease)).await;
     assert!(matches!(lost, Error::NoQuorum(_) | Error::Unavailable(_) | Error::NotFound(_)), "{lost:?}");
     assert_eq!(v3.range("/w/old").allow_stale().await.unwrap().count, 1);
 }
 
 async fn with_a_frozen_member(program: &str) {
-    let members = Members::plain(program, 3).await;
+    let members = Members::start(program, 3, "http", &[], patient()).await;
     let leader = members.leader().await;
     let follower = (leader + 1) % 3;
     let urls = [&members.urls[follower], &members.urls[leader]];
-    let client = || quorate::Client::builder().follow_members(false).build(urls).unwrap().v3();
+    // The default timeout for one member ends the calls to the frozen one.
+    let client =
+        || quorate::Client::builder().total_timeout(HANG).follow_members(false).build(urls).unwrap().v3();
     let (writer, reader) = (client(), client());
     writer.get("/once").await.unwrap();
     let mut watch = reader.watch("/later").await.unwrap();
     members.all[follower].process.signal(Signal::STOP);
     let stat = format!("/proc/{}/stat", members.all[follower].process.pid().unwrap());
-    while !std::fs::read_to_string(&stat).unwrap().contains(") T ") {
-        sleep(PAUSE).await;
-    }
+    eventually("a frozen process", async || std::fs::read_to_string(&stat).unwrap().contains(") T ")).await;
 
     let new = client();
     let (sent, read, unsent) = tokio::join!(
@@ -485,11 +481,29 @@ async fn an_embedded_member() {
 async fn a_watch_ends_with_the_right_of_its_user() {
     let members = Members::plain(QUORATE, 1).await;
     let admin = add_users(members.all[0].address).await;
-    let client = |user| quorate::Client::builder().credentials(user, "pw").build(&members.urls).unwrap().v3();
+    let client = |user| patient().credentials(user, "pw").build(&members.urls).unwrap().v3();
     let mut watch = client("ann").watch(Keys::prefix("/ann/")).await.unwrap();
     admin.ok("UserRevokeRole", json!({"name": "ann", "role": "ann"})).await;
     client("root").put("/ann/k", "secret").await.unwrap();
     assert!(matches!(next(&mut watch).await, Err(Error::PermissionDenied(_))));
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_a_lease_is_kept_alive() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config::new("m1", dir.path()).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
+    let server = Server::start(config).await.unwrap();
+    wait_for("readiness", server.ready()).await.unwrap();
+    let clients = [server.client().v3(), patient().build(server.client_urls()).unwrap().v3()];
+    try_join_all(clients.iter().map(keep_a_lease_alive)).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs ETCD_V3_DIR"]
+async fn a_lease_of_etcd_is_kept_alive() {
+    let etcd = super::conformance::Etcd::start().await;
+    keep_a_lease_alive(&patient().build([format!("http://{}", etcd.address)]).unwrap().v3()).await.unwrap();
 }
 
 /// Defines each test for Quorate and for etcd.

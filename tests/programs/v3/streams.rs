@@ -1,6 +1,7 @@
 //! What the comparison with etcd does not reach: large responses, and the ends of streams.
 
 use super::client::{self, Client, b64, list, number, prefix, revision, text, with};
+use crate::client::{DEFAULT_ELECTION_FLAG, use_default_election_timeout};
 use crate::support::cluster::Cluster;
 use rustix::process::Signal;
 use serde_json::json;
@@ -73,7 +74,7 @@ async fn many_watches_of_a_stream_get_small_and_large_events_in_order() {
 
 #[tokio::test]
 async fn renewals_are_answered_in_order() {
-    let (_member, client) = client::start(&[]).await;
+    let (_member, client) = client::start(&[DEFAULT_ELECTION_FLAG]).await;
     assert_eq!(client.ok("LeaseGrant", json!({"TTL": -3})).await["TTL"], "2");
     client.grant(100, 600).await;
     let body: Vec<_> = (1..200).map(|id| json!({"ID": id}).to_string()).collect();
@@ -101,7 +102,7 @@ async fn a_shutdown_sends_clients_to_another_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_calls_with_hasleader_end_without_a_leader() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, use_default_election_timeout).await;
     let patient =
         Client::connect(([127, 0, 0, 1], cluster.members[0].config.listen_client_urls[0].port()).into())
             .await;

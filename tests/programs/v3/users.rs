@@ -1,13 +1,14 @@
 //! Users, roles and tokens, and what they hide.
 
-use super::client::{Client, b64, list, prefix, revision, start, with};
+use super::client::{Client, b64, list, number, prefix, revision, start, with};
 use super::ended_watches::last_words;
 use super::members::connect;
+use crate::client::use_default_election_timeout;
 use crate::support::cluster::Cluster;
 use crate::support::http::Request;
 use crate::support::single::{Product, Single};
+use crate::support::wait::eventually;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 const DENIED: &str = "etcdserver: permission denied";
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
@@ -247,11 +248,12 @@ async fn both_apis_have_the_same_users() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_members_accept_a_token_until_the_password_changes() {
-    let mut cluster = Cluster::start(3).await;
-    for member in &mut cluster.members {
-        member.config.snapshot_count = 2; // so the next restart but one reads the tokens from a checkpoint
-    }
-    cluster.restart().await;
+    let mut cluster = Cluster::start_with(3, |config| {
+        // When all members stop, the leader tries a leadership transfer for an election timeout.
+        use_default_election_timeout(config);
+        config.snapshot_count = 2; // so the restart reads the tokens from a checkpoint
+    })
+    .await;
     let guest = connect(&cluster, 0).await;
     guest.get("ready").await;
     let (root, ann) = set_up(&guest).await;
@@ -280,13 +282,18 @@ async fn all_members_accept_a_token_until_the_password_changes() {
 #[tokio::test]
 async fn only_an_unused_token_expires_and_its_streams_continue() {
     let (_member, guest) = start(&["-auth-token-ttl", "4"]).await;
-    let (root, ann) = set_up(&guest).await;
+    guest.grant(7, 600).await;
+    let (_, ann) = set_up(&guest).await;
     let mut watch = ann.watch(prefix("/a/")).await;
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(6) {
+    let root = login(&guest, "root").await;
+    // Tokens and leases follow the clock of the cluster, which stops during a pause.
+    let ttl = async || number(&root.ok("LeaseTimeToLive", json!({"ID": 7})).await["TTL"]);
+    let before = ttl().await;
+    eventually("more than five seconds of cluster time", async || {
         root.get("/a/k").await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        before - ttl().await > 5
+    })
+    .await;
     root.put("/a/k", "1").await;
     assert_eq!(ann.call("Range", prefix("/a/")).await["message"], INVALID_TOKEN);
     assert_eq!(list(&watch.next().await["events"]).len(), 1);

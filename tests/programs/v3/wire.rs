@@ -2,8 +2,9 @@
 //!
 //! The same expectations must hold for Quorate and for a real etcd.
 
-use super::client::{Client, TIMEOUT, b64, prefix, start, with};
+use super::client::{Client, b64, prefix, start, with};
 use super::conformance::Etcd;
+use crate::support::wait::wait_for;
 use bytes::Buf as _;
 use http_body_util::BodyExt as _;
 use hyper::HeaderMap;
@@ -22,8 +23,7 @@ fn describe(fields: &HeaderMap) -> String {
 
 /// Describes the next message or the trailers. Fails if a frame has bytes of two messages.
 async fn next_part(body: &mut Incoming) -> Option<String> {
-    let mut next_frame =
-        async || tokio::time::timeout(TIMEOUT, body.frame()).await.expect("a frame").map(Result::unwrap);
+    let mut next_frame = async || wait_for("a frame", body.frame()).await.map(Result::unwrap);
     let first = match next_frame().await?.into_data() {
         Ok(data) => data,
         Err(frame) => return Some(describe(frame.trailers_ref().unwrap())),

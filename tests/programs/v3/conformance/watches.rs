@@ -3,7 +3,8 @@
 //! A watch is complete when the server reports progress. So progress that overtakes an event shows as
 //! a missing event.
 
-use crate::v3::client::{Client, Lines, Stream, TIMEOUT, list, number, revision, with};
+use crate::support::wait::wait_for;
+use crate::v3::client::{Client, Lines, Stream, list, number, revision, with};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,7 +64,7 @@ impl Watches {
     }
 
     pub async fn end(mut self, last_revision: i64) -> Received {
-        tokio::time::timeout(TIMEOUT, self.catch_up(last_revision)).await.expect("progress");
+        wait_for("progress", self.catch_up(last_revision)).await;
         for id in &self.ids {
             self.stream.send(json!({"cancel_request": {"watch_id": id}}));
         }
