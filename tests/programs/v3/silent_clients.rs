@@ -32,7 +32,8 @@ async fn timed_only_a_client_that_answers_pings_keeps_its_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_connection_is_sent_away() {
-    let idle_timeout = Duration::from_secs(1);
+    // Longer than a pause, because it also limits the time until the first byte.
+    let idle_timeout = Duration::from_secs(5);
     let (_cluster, address) = start_port(ServeConfig { idle_timeout, ..long_timeouts() }).await;
     let started = Instant::now();
     assert!(Frames::connect(address).await.next(GOAWAY).await.is_some());
