@@ -81,7 +81,8 @@ async fn a_new_leader_does_not_restart_a_lease() {
     let client = connect(&cluster, (leader + 1) % 3).await;
     client.grant(7, 600).await;
     let ttl = async || number(&client.ok("LeaseTimeToLive", json!({"ID": 7})).await["TTL"]);
-    eventually("a lower TTL", async || ttl().await < 596).await;
+    // Right after a pause, one reading can be too low.
+    eventually("a lower TTL", async || ttl().await.max(ttl().await) < 596).await;
     client.put("/k", "the log records this time").await;
     cluster.stop(leader).await;
     eventually("a new leader", async || {

@@ -291,7 +291,8 @@ async fn only_an_unused_token_expires_and_its_streams_continue() {
     let before = ttl().await;
     eventually("more than five seconds of cluster time", async || {
         root.get("/a/k").await;
-        before - ttl().await > 5
+        // Right after a pause, one reading can be too low.
+        before - ttl().await.max(ttl().await) > 5
     })
     .await;
     root.put("/a/k", "1").await;
