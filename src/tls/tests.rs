@@ -4,6 +4,7 @@
 pub(crate) mod certificates;
 
 use super::*;
+use crate::wait::{eventually, wait_for};
 use certificates::Authority;
 use std::fs;
 use std::path::Path;
@@ -12,8 +13,6 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The files `NAME.crt` and `NAME.key`, and those of an authority.
 pub(crate) fn files(dir: &Path, name: &str, ca: &str) -> TlsFiles {
@@ -53,7 +52,9 @@ async fn connect(
         stream.read_u8().await?;
         Ok(stream)
     };
-    tokio::try_join!(connected, accepted)
+    tokio::try_join!(connected, accepted).inspect_err(|error: &std::io::Error| {
+        assert_ne!(error.kind(), std::io::ErrorKind::TimedOut, "a timeout is not a refusal");
+    })
 }
 
 #[tokio::test]
@@ -273,7 +274,7 @@ async fn a_revoked_certificate_ends_idle_connections() {
     tokio::task::yield_now().await;
     ca.revoke(&[2]);
     a.reload();
-    let (from_b, to_b) = timeout(TIMEOUT, reads).await.unwrap().unwrap();
+    let (from_b, to_b) = wait_for("the end of both connections", reads).await.unwrap();
     for error in [from_b.unwrap_err(), to_b.unwrap_err()] {
         assert!(error.to_string().contains("revoked"), "{error}");
     }
@@ -288,10 +289,16 @@ async fn an_expired_certificate_ends_connections() {
     let dir = temp.path();
     let ca = Authority::new(dir, "ca");
     ca.issue("a", 1, &["127.0.0.1"]);
-    ca.issue_until(SystemTime::now() + Duration::from_secs(3), "b", 2, &["127.0.0.1"]);
+    let expiry = SystemTime::now() + Duration::from_secs(3);
+    ca.issue_until(expiry, "b", 2, &["127.0.0.1"]);
     let (a, b) = (open(&files(dir, "a", "ca")).unwrap(), open(&files(dir, "b", "ca")).unwrap());
-    let (_caller, mut stream) = connect(&b, "127.0.0.1", &a).await.unwrap();
-    let error = timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap_err();
+    let error = match connect(&b, "127.0.0.1", &a).await {
+        Ok((_caller, mut stream)) => wait_for("the expiry", stream.read_u8()).await.unwrap_err(),
+        // On a slow machine, the certificate expires before the handshake ends.
+        Err(error) => error,
+    };
+    // A certificate counts whole seconds.
+    assert!(SystemTime::now() + Duration::from_secs(1) >= expiry, "too early: {error}");
     assert!(error.to_string().contains("expired"), "{error}");
     assert!(connect(&b, "127.0.0.1", &a).await.is_err());
 }
@@ -322,24 +329,23 @@ async fn invalid_new_files_are_not_used() {
     ca.issue("a", 1, &["127.0.0.1"]);
     let port = open(&files(dir, "a", "ca")).unwrap();
     let following = tokio::spawn(port.clone().follow_files());
-    let until = async |invalid: bool| {
-        while port.has_invalid_files() != invalid {
-            port.reload();
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    let reload_fails = || {
+        port.reload();
+        port.has_invalid_files()
     };
     let old_key = fs::read(dir.join("a.key")).unwrap();
     ca.issue("a", 2, &["127.0.0.1", "new.example"]);
     let new_key = fs::read(dir.join("a.key")).unwrap();
     fs::write(dir.join("a.key"), old_key).unwrap();
-    timeout(TIMEOUT, until(true)).await.unwrap();
+    eventually("the refusal of the wrong key", async || reload_fails()).await;
     assert!(connect(&port, "127.0.0.1", &port).await.is_ok(), "the old files are still in use");
+    let changes = port.credentials.subscribe();
     fs::write(dir.join("a.key"), new_key).unwrap();
-    timeout(TIMEOUT, until(false)).await.unwrap();
+    eventually("the use of the new files", async || !reload_fails() && changes.has_changed().unwrap()).await;
     assert!(connect(&port, "new.example", &port).await.is_ok());
     let authority = fs::read_to_string(dir.join("ca.crt")).unwrap();
     fs::write(dir.join("ca.crt"), format!("{authority}{}", &authority[..100])).unwrap();
-    timeout(TIMEOUT, until(true)).await.expect("a half-written file is not used");
+    eventually("the refusal of a half-written file", async || reload_fails()).await;
     following.abort();
 }
 

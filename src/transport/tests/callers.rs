@@ -96,7 +96,8 @@ async fn another_host_cannot_forward_the_answers_of_a_member() {
     assert_eq!(a.transport.peer_stats()[&0xb].url, Some(b.url()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// With one thread, both members get their new peers before either makes a call.
+#[tokio::test]
 async fn a_member_that_is_back_at_its_listed_address_is_called_there() {
     let mut b = Member::start(0xb).await;
     let a = moved_member(&b).await;
@@ -129,7 +130,7 @@ async fn a_restarted_member_is_accepted() {
     let address = a.address.to_string();
     a.transport.shutdown().await;
     b.expect(Event::Unreachable(0xa)).await;
-    let mut a = Member::start_with(CLUSTER, 0xa, &address, TransportConfig::default()).await;
+    let mut a = Member::start_with(CLUSTER, 0xa, &address, long_timeouts()).await;
     a.set_peers(&[(0xb, &b)]);
     a.expect(Event::Connected(0xb)).await;
     a.transport.send(0xb, raft([numbered(1)]));
@@ -146,7 +147,7 @@ async fn impostors_cannot_lock_out_a_member() {
         for _ in 0..40 {
             let url = url.clone();
             calls.spawn(async move {
-                let shared = Shared::new(impostor(0xa), Arc::new(IgnoringInbox), TransportConfig::default());
+                let shared = Shared::new(impostor(0xa), Arc::new(IgnoringInbox), long_timeouts());
                 let connection = dial::connect(&shared, 0xb, &url, false).await.unwrap();
                 for _ in 0..20 {
                     let request = connection.request(SnapshotOffer::default());
@@ -160,14 +161,9 @@ async fn impostors_cannot_lock_out_a_member() {
     impostors.abort();
 }
 
-fn short_handshake_timeout() -> TransportConfig {
-    TransportConfig { handshake_timeout: Duration::from_millis(300), ..TransportConfig::default() }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_verified_even_if_its_first_address_does_not_answer() {
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", short_handshake_timeout()).await;
-    let b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", short_handshake_timeout()).await;
+    let (mut a, b) = (Member::start(0xa).await, Member::start(0xb).await);
     // Accepts connections, but never answers.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_url = format!("http://{}", silent.local_addr().unwrap());
@@ -176,10 +172,35 @@ async fn a_member_is_verified_even_if_its_first_address_does_not_answer() {
     a.expect(Event::Connected(0xb)).await;
 }
 
-/// The impostors disconnect after 20 ms, and the real member answers only after 50 ms.
+/// Member b reaches member a only once, because of an impostor that does not wait for the result.
 #[tokio::test(flavor = "multi_thread")]
 async fn impostors_that_disconnect_early_cannot_lock_out_a_member() {
     let (mut a, b) = (Member::start(0xa).await, Member::start(0xb).await);
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peers = BTreeMap::from([(0xa, vec![format!("http://{}", relay.local_addr().unwrap())])]);
+    b.transport.set_peers_with_optional(peers, &BTreeSet::from([0xa]));
+
+    let connection = connect_as(impostor(0xa), &b).await;
+    let mut client = PeerClient::new(connection.channel.clone());
+    let mut question = tokio::select! {
+        answer = client.offer(connection.request(SnapshotOffer::default())) => panic!("{answer:?}"),
+        accepted = wait_for("the call to member a", relay.accept()) => accepted.unwrap().0,
+    };
+    // A round trip lets member b see that the impostor has cancelled its call.
+    client.identify(IdentifyRequest::default()).await.unwrap();
+
+    let mut member = TcpStream::connect(a.address).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut question, &mut member).await });
+    a.set_peers(&[(0xb, &b)]);
+    a.expect(Event::Connected(0xb)).await;
+}
+
+/// The impostors disconnect after 20 ms, and the real member answers only after 50 ms.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_the_default_timeouts_suffice_during_a_flood_of_impostors() {
+    let start = |id| Member::start_with(CLUSTER, id, "127.0.0.1:0", TransportConfig::default());
+    let (mut a, b) = (start(0xa).await, start(0xb).await);
     let relay_url = forward(a.address, Duration::from_millis(50)).await;
     b.transport.set_peers(BTreeMap::from([(0xa, vec![relay_url])]));
     let mut connections = Vec::new();
@@ -200,16 +221,22 @@ async fn impostors_that_disconnect_early_cannot_lock_out_a_member() {
         }
     }
     tokio::time::sleep(Duration::from_millis(100)).await;
+    let started = Instant::now();
     a.set_peers(&[(0xb, &b)]);
     a.expect(Event::Connected(0xb)).await;
+    assert!(started.elapsed() < Duration::from_secs(20), "took {:?}", started.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_answer_with_reports() {
     let (a, _b) = pair().await;
     let (sender, mut reports) = unbounded_channel();
-    a.transport.request_reports((0..100).collect(), move |answers, _| drop(sender.send(answers)));
-    let reports = reports.recv().await.unwrap();
+    a.transport.request_reports((0..100).collect(), move |answers, is_last| {
+        if is_last {
+            sender.send(answers).unwrap();
+        }
+    });
+    let reports = wait_for("the reports", reports.recv()).await.unwrap();
     assert!(reports.len() == 1 && reports[0].0 == 0xb && reports[0].1.participates, "{reports:?}");
 }
 
@@ -217,7 +244,6 @@ async fn peers_answer_with_reports() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_body_of_an_unverified_request_is_not_read() {
     let b = Member::start(0xb).await;
-    let mut requests = Vec::new();
     for _ in 0..8 {
         let connection = connect_as(impostor(0xe), &b).await;
         let mut grpc = tonic::client::Grpc::new(connection.channel.clone());
@@ -226,12 +252,8 @@ async fn the_body_of_an_unverified_request_is_not_read() {
         let request = connection.request(chunk);
         let codec = tonic_prost::ProstCodec::<SnapshotChunk, SnapshotProgress>::default();
         let path = "/quorate.peer.Peer/Offer".parse().unwrap();
-        let start = Instant::now();
-        let answer = timeout(TIMEOUT, grpc.unary(request, path, codec))
-            .await
-            .expect("the refusal does not wait for the body");
+        let answer = wait_for("the refusal", grpc.unary(request, path, codec)).await;
         assert!(answer.is_err());
-        requests.push(start.elapsed());
     }
     // Any host can call `Identify`, so its requests must be small.
     let question = IdentifyRequest { challenge: vec![0; 100_000].into(), ..IdentifyRequest::default() };

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_callers_get_the_reason() {
     let mut b = Member::start(0xb).await;
-    let other_cluster = Member::start_with(0xc2, 0xa, "127.0.0.1:0", TransportConfig::default()).await;
+    let other_cluster = Member::start_with(0xc2, 0xa, "127.0.0.1:0", long_timeouts()).await;
     other_cluster.set_peers(&[(0xb, &b)]);
     other_cluster
         .expect_error(0xb, "the address of member b of cluster c1, not of member b of cluster c2")
@@ -43,11 +43,7 @@ async fn a_removed_member_is_disconnected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_data_does_not_affect_other_connections() {
-    let config = TransportConfig {
-        head_timeout: Duration::from_millis(300),
-        message_bytes: 1 << 20,
-        ..TransportConfig::default()
-    };
+    let config = TransportConfig { head_timeout: Duration::from_millis(300), ..long_timeouts() };
     let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
     let mut a = Member::start(0xa).await;
     connect(&mut a, &mut b).await;
@@ -64,9 +60,21 @@ async fn invalid_data_does_not_affect_other_connections() {
     for bytes in garbage {
         let mut client = TcpStream::connect(b.address).await.unwrap();
         client.write_all(bytes).await.unwrap();
-        let closed = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await;
-        assert!(closed.is_ok(), "still open after {bytes:?}");
+        // A reset also ends the connection.
+        let _ = wait_for(&format!("the end after {bytes:?}"), client.read_to_end(&mut Vec::new())).await;
     }
+
+    a.transport.send(0xb, raft([numbered(1)]));
+    assert_eq!(b.raft(1).await.0, [numbered(1)]);
+    a.assert_no_events();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_frames_do_not_affect_other_connections() {
+    let config = TransportConfig { message_bytes: 1 << 20, ..long_timeouts() };
+    let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
+    let mut a = Member::start(0xa).await;
+    connect(&mut a, &mut b).await;
 
     // A verified member sends a frame that is too large.
     let e = Member::start(0xe).await;
@@ -75,7 +83,7 @@ async fn invalid_data_does_not_affect_other_connections() {
     let large = Frame { raft: vec![vec![1; 2 << 20].into()], ..Frame::default() };
     let request = connection.request(tokio_stream::iter([large]).chain_pending());
     let mut receipts = PeerClient::new(connection.channel).exchange(request).await.unwrap().into_inner();
-    let status = timeout(TIMEOUT, receipts.message()).await.unwrap().unwrap_err();
+    let status = wait_for("the end of the stream", receipts.message()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::OutOfRange, "{status}");
 
     // A message with the same field number as in a frame, but another wire type.
@@ -87,7 +95,7 @@ async fn invalid_data_does_not_affect_other_connections() {
     let codec = tonic_prost::ProstCodec::<Receipt, Receipt>::default();
     let path = "/quorate.peer.Peer/Exchange".parse().unwrap();
     let mut receipts = grpc.streaming(request, path, codec).await.unwrap().into_inner();
-    let status = timeout(TIMEOUT, receipts.message()).await.unwrap().unwrap_err();
+    let status = wait_for("the end of the stream", receipts.message()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::Internal, "{status}");
 
     a.transport.send(0xb, raft([numbered(1)]));
@@ -105,7 +113,7 @@ impl<S: futures_util::Stream> ChainPending for S {}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_hosts_cannot_lock_out_members_by_opening_connections() {
-    let config = TransportConfig { connections: 4, ..TransportConfig::default() };
+    let config = TransportConfig { connections: 4, ..long_timeouts() };
     let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
     let mut a = Member::start(0xa).await;
     connect(&mut a, &mut b).await;
@@ -113,8 +121,8 @@ async fn other_hosts_cannot_lock_out_members_by_opening_connections() {
     for _ in 0..20 {
         other_hosts.push(TcpStream::connect(b.address).await.unwrap());
     }
-    let closed = timeout(Duration::from_secs(2), other_hosts[0].read(&mut [0])).await;
-    assert!(matches!(closed.expect("the oldest connection is still open"), Ok(0) | Err(_)));
+    let closed = wait_for("the end of the oldest connection", other_hosts[0].read(&mut [0])).await;
+    assert!(matches!(closed, Ok(0) | Err(_)));
     // A new member can connect, and a connected one stays connected.
     let mut e = Member::start(0xe).await;
     e.set_peers(&[(0xb, &b)]);
@@ -136,7 +144,7 @@ async fn a_newer_stream_replaces_an_older_one_of_the_same_member() {
         let mut client = PeerClient::new(connection.channel.clone());
         streams.push(client.exchange(request).await.unwrap().into_inner());
     }
-    let status = timeout(TIMEOUT, streams[0].message()).await.unwrap().unwrap_err();
+    let status = wait_for("the end of the stream", streams[0].message()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::Aborted);
     assert!(
         timeout(Duration::from_millis(50), streams[1].message()).await.is_err(),
@@ -162,14 +170,16 @@ async fn requests_of_other_hosts_do_not_delay_other_tasks() {
         }
     }
     let served = || b.recorder.reports.load(Ordering::Relaxed);
-    let (all, mut most, start) = (CONNECTIONS * REQUESTS, 0, Instant::now());
-    while served() < all {
-        let before = served();
-        tokio::task::yield_now().await;
-        if before > all / 2 {
-            most = most.max(served() - before);
+    let (all, mut most) = (CONNECTIONS * REQUESTS, 0);
+    wait_for("all requests", async {
+        while served() < all {
+            let before = served();
+            tokio::task::yield_now().await;
+            if before > all / 2 {
+                most = most.max(served() - before);
+            }
         }
-        assert!(start.elapsed() < TIMEOUT, "only {} requests were served", served());
-    }
+    })
+    .await;
     assert!(most <= 16, "{most} requests began between two turns of another task");
 }

@@ -2,23 +2,11 @@
 
 use super::*;
 
-/// Checks that something takes less than `limit`. A busy machine may delay some of five attempts.
-async fn assert_takes_less(limit: Duration, attempt: impl AsyncFn() -> Duration) {
-    let mut taken = Vec::new();
-    for _ in 0..5 {
-        taken.push(attempt().await);
-        if taken.last() < Some(&limit) {
-            return;
-        }
-    }
-    panic!("it took {taken:?}, and not less than {limit:?}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn frames_arrive_in_order_and_unchanged() {
     let (mut a, mut b) = (Member::start(0xa).await, Member::start(0xb).await);
-    a.set_peers(&[(0xa, &a), (0xb, &b)]);
     b.set_peers(&[(0xa, &a)]);
+    a.set_peers(&[(0xa, &a), (0xb, &b)]);
     a.expect(Event::Connected(0xb)).await;
     b.expect(Event::Connected(0xa)).await;
     for number in 0..2000 {
@@ -64,16 +52,10 @@ async fn frames_arrive_in_order_and_unchanged() {
     assert_eq!((frame.forwarded, frame.leader_status), (vec![batch], Some(leader_status)));
 
     // Member a measures the round-trip time with the receipts from b.
-    let measured = async {
-        loop {
-            let stats = a.transport.peer_stats().remove(&0xb).unwrap();
-            if stats.round_trip.is_some() {
-                break stats;
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let stats = tokio::time::timeout(Duration::from_secs(10), measured).await.unwrap();
+    let stats = eventually("a round-trip time", async || {
+        a.transport.peer_stats().remove(&0xb).filter(|stats| stats.round_trip.is_some())
+    })
+    .await;
     assert!(stats.inbound && stats.connected_since.is_some());
     assert!(stats.bytes_out >= 20_000 && stats.bytes_in >= 20_000 && stats.frames_out >= 2);
     assert_eq!(stats.version.as_deref(), Some(env!("CARGO_PKG_VERSION")));
@@ -95,47 +77,51 @@ async fn many_messages_are_merged_into_few_frames() {
     assert!(frames < 2000, "{frames} frames for 10,003 messages");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_reconnects_to_a_restarted_peer() {
-    // The pause between attempts to connect is at least 50 ms.
-    assert_takes_less(Duration::from_millis(400), async || {
-        let (mut a, b) = pair().await;
-        let address = b.address.to_string();
-        b.transport.shutdown().await;
-        a.expect(Event::Unreachable(0xb)).await;
-        // Long enough for the backoff to reach its maximum, and for queued messages to become too old.
-        tokio::time::sleep(Duration::from_millis(1500)).await;
-        let mut b = Member::start_with(CLUSTER, 0xb, &address, TransportConfig::default()).await;
-        b.set_peers(&[(0xa, &a)]);
-        let listening = Instant::now();
-        while a.events.try_recv() != Ok(Event::Connected(0xb)) {
-            a.transport.send(0xb, raft([numbered(1)]));
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            assert!(listening.elapsed() < TIMEOUT, "member a did not reconnect");
-        }
-        let taken = listening.elapsed();
-        a.transport.send(0xb, raft([numbered(2)]));
-        while b.raft(1).await.0.last() != Some(&numbered(2)) {}
-        taken
-    })
-    .await;
+/// Restarts member b after `outage`. Returns how long member a then takes to connect.
+async fn reconnect_after(outage: Duration) -> Duration {
+    let (mut a, b) = pair().await;
+    let address = b.address.to_string();
+    b.transport.shutdown().await;
+    a.expect(Event::Unreachable(0xb)).await;
+    tokio::time::sleep(outage).await;
+    let mut b = Member::start_with(CLUSTER, 0xb, &address, long_timeouts()).await;
+    b.set_peers(&[(0xa, &a)]);
+    let listening = Instant::now();
+    a.transport.send(0xb, raft([numbered(1)]));
+    a.expect(Event::Connected(0xb)).await;
+    let taken = listening.elapsed();
+    a.transport.send(0xb, raft([numbered(2)]));
+    while b.raft(1).await.0.last() != Some(&numbered(2)) {}
+    taken
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_incoming_stream_ends_the_backoff() {
-    assert_takes_less(Duration::from_millis(500), async || {
-        let config = TransportConfig { backoff_max: Duration::from_secs(60), ..TransportConfig::default() };
-        let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
-        let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        a.transport.set_peers(BTreeMap::from([(0xb, vec![format!("http://{vacant}")])]));
-        tokio::time::sleep(Duration::from_millis(800)).await;
-        let b = Member::start_with(CLUSTER, 0xb, &vacant.to_string(), TransportConfig::default()).await;
-        b.set_peers(&[(0xa, &a)]);
-        let start = Instant::now();
-        a.expect(Event::Connected(0xb)).await;
-        start.elapsed()
-    })
-    .await;
+async fn a_member_reconnects_to_a_restarted_peer() {
+    reconnect_after(Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_a_member_reconnects_at_once_after_a_long_outage() {
+    // Long enough for the backoff to reach its maximum.
+    let taken = reconnect_after(Duration::from_millis(1500)).await;
+    assert!(taken < Duration::from_millis(400), "took {taken:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_an_incoming_stream_ends_the_backoff() {
+    let config = TransportConfig { backoff_max: Duration::from_secs(60), ..long_timeouts() };
+    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    a.transport.set_peers(BTreeMap::from([(0xb, vec![format!("http://{vacant}")])]));
+    // The pause after the seventh failure takes at least 1.6 s.
+    eventually("seven failures", async || a.transport.peer_stats()[&0xb].failures >= 7).await;
+    let b = Member::start_with(CLUSTER, 0xb, &vacant.to_string(), long_timeouts()).await;
+    b.set_peers(&[(0xa, &a)]);
+    let start = Instant::now();
+    a.expect(Event::Connected(0xb)).await;
+    assert!(start.elapsed() < Duration::from_secs(1), "took {:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,7 +148,7 @@ async fn addresses_are_tried_in_turn_and_can_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overflow_is_reported_once() {
-    let config = TransportConfig { queue_bytes: 1 << 20, ..TransportConfig::default() };
+    let config = TransportConfig { queue_bytes: 1 << 20, ..long_timeouts() };
     let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
     let mut b = Member::start(0xb).await;
     connect(&mut a, &mut b).await;
@@ -179,15 +165,14 @@ async fn an_overflow_is_reported_once() {
 async fn the_handshake_times_out_if_the_peer_does_not_answer() {
     // Accepts connections, but never answers.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config =
-        TransportConfig { handshake_timeout: Duration::from_millis(100), ..TransportConfig::default() };
+    let config = TransportConfig { handshake_timeout: Duration::from_millis(100), ..long_timeouts() };
     let a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
     let url = format!("http://{}", listener.local_addr().unwrap());
     a.transport.set_peers(BTreeMap::from([(0xb, vec![url])]));
     a.expect_error(0xb, "does not answer").await;
 }
 
-/// Forwards bytes between one client and the address `to`. After an abort of the returned task, the
+/// Forwards bytes between clients and the address `to`. After an abort of the returned task, the
 /// connections carry no data, but stay open until the returned streams are dropped.
 async fn relay(to: SocketAddr) -> (SocketAddr, tokio::task::JoinHandle<()>, Arc<Mutex<Vec<TcpStream>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -195,41 +180,57 @@ async fn relay(to: SocketAddr) -> (SocketAddr, tokio::task::JoinHandle<()>, Arc<
     let kept = Arc::new(Mutex::new(Vec::new()));
     let keep = kept.clone();
     let task = tokio::spawn(async move {
-        let (client, _) = listener.accept().await.unwrap();
-        let server = TcpStream::connect(to).await.unwrap();
-        let (client, server) = (client.into_std().unwrap(), server.into_std().unwrap());
-        for stream in [&client, &server] {
-            // The second handle keeps the connection open after the copy ends.
-            lock(&keep).push(TcpStream::from_std(stream.try_clone().unwrap()).unwrap());
+        let mut copies = JoinSet::new();
+        while let Ok((client, _)) = listener.accept().await {
+            let server = TcpStream::connect(to).await.unwrap();
+            let (client, server) = (client.into_std().unwrap(), server.into_std().unwrap());
+            for stream in [&client, &server] {
+                // The second handle keeps the connection open after the copy ends.
+                lock(&keep).push(TcpStream::from_std(stream.try_clone().unwrap()).unwrap());
+            }
+            let mut client = TcpStream::from_std(client).unwrap();
+            let mut server = TcpStream::from_std(server).unwrap();
+            copies.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
         }
-        let mut client = TcpStream::from_std(client).unwrap();
-        let mut server = TcpStream::from_std(server).unwrap();
-        let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
     });
     (address, task, kept)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn pings_detect_an_unreachable_peer() {
+/// Cuts the link from member a to member b after `while_connected`. Returns how long member a takes
+/// to notice.
+async fn cut_link(while_connected: impl AsyncFnOnce(&mut Member)) -> Duration {
     let config = TransportConfig {
         ping_interval: Duration::from_millis(200),
         ping_timeout: Duration::from_millis(200),
-        ..TransportConfig::default()
+        ..long_timeouts()
     };
     let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
-    let mut b = Member::start(0xb).await;
+    let b = Member::start(0xb).await;
     b.set_peers(&[(0xa, &a)]);
     let (address, relay, _kept) = relay(b.address).await;
     a.transport.set_peers(BTreeMap::from([(0xb, vec![format!("http://{address}")])]));
     a.expect(Event::Connected(0xb)).await;
-    a.transport.send(0xb, raft([numbered(1)]));
-    assert_eq!(b.raft(1).await.0, [numbered(1)]);
-    tokio::time::sleep(Duration::from_millis(600)).await;
-    a.assert_no_events();
+    while_connected(&mut a).await;
     relay.abort();
     let cut = Instant::now();
     a.expect(Event::Unreachable(0xb)).await;
-    assert!(cut.elapsed() < Duration::from_secs(2), "took {:?}", cut.elapsed());
+    cut.elapsed()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pings_detect_an_unreachable_peer() {
+    cut_link(async |_: &mut Member| {}).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_pings_keep_a_working_link_and_soon_end_a_cut_one() {
+    let taken = cut_link(async |a: &mut Member| {
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        a.assert_no_events();
+    })
+    .await;
+    assert!(taken < Duration::from_secs(2), "took {taken:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,12 +247,33 @@ async fn the_peer_port_also_serves_http1() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_sends_the_queue_and_closes_everything() {
-    assert_takes_less(Duration::from_millis(1500), shut_down).await;
+    let config = TransportConfig { shutdown_deadline: HANG, ..long_timeouts() };
+    shut_down(Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_connection_does_not_block_the_shutdown() {
+    let a = Member::start(0xa).await;
+    let mut idle = TcpStream::connect(a.address).await.unwrap();
+    // The port accepts connections in order, so it has the idle one after this answer.
+    client(&a).await.identify(IdentifyRequest::default()).await.unwrap();
+    wait_for("the shutdown", a.transport.shutdown()).await;
+    assert_eq!(wait_for("the end of the connection", idle.read(&mut [0])).await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_shutdown_keeps_its_deadline() {
+    let a = Member::start(0xa).await;
+    let _idle = TcpStream::connect(a.address).await.unwrap();
+    let taken = shut_down(a).await;
+    assert!(taken < Duration::from_millis(1500), "took {taken:?}");
 }
 
 /// Returns the duration of the shutdown.
-async fn shut_down() -> Duration {
-    let (a, mut b) = pair().await;
+async fn shut_down(mut a: Member) -> Duration {
+    let mut b = Member::start(0xb).await;
+    connect(&mut a, &mut b).await;
     let kept = a.transport.clone();
     // An endless snapshot does not delay the shutdown.
     a.transport.send_snapshot(
@@ -259,7 +281,6 @@ async fn shut_down() -> Duration {
         Bytes::from_static(b"m"),
         Box::new(|| Box::new(std::iter::repeat_with(|| record(9999)))),
     );
-    let idle = TcpStream::connect(a.address).await.unwrap();
     a.transport.send(0xb, raft((0..5000).map(numbered)));
     let start = Instant::now();
     a.transport.shutdown().await;
@@ -268,7 +289,6 @@ async fn shut_down() -> Duration {
     b.expect(Event::Unreachable(0xa)).await;
 
     TcpListener::bind(a.address).await.expect("the port is free");
-    drop(idle);
     // Later calls do nothing.
     kept.send(0xb, raft([numbered(1)]));
     kept.set_peers(BTreeMap::from([(0xb, vec![b.url()])]));

@@ -28,9 +28,23 @@ use crate::proto::peer::{
     SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
 };
 use crate::proto::state::{Node, Page, Record, record::Body};
+use crate::wait::{HANG, eventually, wait_for};
 
 const CLUSTER: u64 = 0xc1;
-const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// None of these timeouts ends a wait: the test fails as a hang first.
+fn long_timeouts() -> TransportConfig {
+    let long = HANG * 2;
+    TransportConfig {
+        connect_timeout: long,
+        handshake_timeout: long,
+        ping_timeout: long,
+        offline_age: long,
+        snapshot_stall: long,
+        head_timeout: long,
+        ..TransportConfig::default()
+    }
+}
 
 #[derive(Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "most events are frames")]
@@ -164,7 +178,7 @@ struct Member {
 
 impl Member {
     async fn start(id: u64) -> Self {
-        Self::start_with(CLUSTER, id, "127.0.0.1:0", TransportConfig::default()).await
+        Self::start_with(CLUSTER, id, "127.0.0.1:0", long_timeouts()).await
     }
 
     async fn start_with(cluster_id: u64, member_id: u64, address: &str, config: TransportConfig) -> Self {
@@ -201,15 +215,12 @@ impl Member {
     }
 
     async fn next(&mut self) -> Event {
-        timeout(TIMEOUT, self.events.recv())
-            .await
-            .expect("no event arrived")
-            .expect("the recorder was dropped")
+        wait_for("an event", self.events.recv()).await.expect("the recorder was dropped")
     }
 
     /// Waits for this event, and skips others.
     async fn expect(&mut self, event: Event) {
-        while self.next().await != event {}
+        wait_for(&format!("{event:?}"), async { while self.events.recv().await.unwrap() != event {} }).await;
     }
 
     /// Waits for the next snapshot from member a.
@@ -235,13 +246,11 @@ impl Member {
 
     /// Waits until the last error of the connection to `peer` contains `text`.
     async fn expect_error(&self, peer: u64, text: &str) {
-        let last_error = || self.transport.peer_stats()[&peer].last_error.clone().unwrap_or_default();
-        let wait = async {
-            while !last_error().contains(text) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        assert!(timeout(TIMEOUT, wait).await.is_ok(), "{text:?} is not in {:?}", last_error());
+        eventually(&format!("the error {text:?}"), async || {
+            let error = self.transport.peer_stats()[&peer].last_error.clone().unwrap_or_default();
+            if error.contains(text) { Ok(()) } else { Err(error) }
+        })
+        .await;
     }
 
     fn assert_no_events(&mut self) {
@@ -285,7 +294,7 @@ async fn connect(a: &mut Member, b: &mut Member) {
 }
 
 async fn client(to: &Member) -> PeerClient<tonic::transport::Channel> {
-    PeerClient::new(dial::dial(&to.url(), &TransportConfig::default()).await.unwrap())
+    PeerClient::new(dial::dial(&to.url(), &long_timeouts()).await.unwrap())
 }
 
 /// The identity of a new process of a member. Its key depends on the member id only.
@@ -309,7 +318,7 @@ fn impostor(member_id: u64) -> PeerIdentity {
 
 /// Opens a connection to member b with an identity.
 async fn connect_as(identity: PeerIdentity, to: &Member) -> dial::MemberConnection {
-    let shared = Shared::new(identity, Arc::new(IgnoringInbox), TransportConfig::default());
+    let shared = Shared::new(identity, Arc::new(IgnoringInbox), long_timeouts());
     dial::connect(&shared, 0xb, &to.url(), false).await.unwrap()
 }
 

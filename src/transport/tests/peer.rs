@@ -8,19 +8,12 @@ use super::*;
 use crate::transport::config::TransportConfig;
 use crate::transport::demand::Demand;
 use crate::transport::tests::{IgnoringInbox, identity};
+use crate::wait::{HANG, wait_for, wait_until};
 
 fn peer() -> Arc<Peer> {
     let config = TransportConfig::default();
     let shared = Shared::new(identity(1, 2), Arc::new(IgnoringInbox), config);
     Peer::new(Arc::new(shared), 3, Addresses::default(), Demand::new(false))
-}
-
-/// Measures a pause with a backoff of 60 seconds. Returns `None` if it takes more than a
-/// second.
-async fn pause(peer: &Peer, refused: bool) -> Option<Duration> {
-    let start = Instant::now();
-    let pause = peer.pause(Duration::from_secs(60), refused);
-    timeout(Duration::from_secs(1), pause).await.ok().map(|()| start.elapsed())
 }
 
 #[tokio::test]
@@ -34,12 +27,16 @@ async fn incoming_streams_and_messages_end_a_pause_early() {
     for (case, (wake, refused, short)) in table.into_iter().enumerate() {
         let peer = peer();
         wake(&peer);
-        let paused = pause(&peer, refused).await;
-        assert_eq!(paused.is_some(), short, "case {case}");
-        // At least `backoff_min`, with jitter.
-        assert!(paused.is_none_or(|paused| paused >= Duration::from_millis(25)), "case {case}: {paused:?}");
-        // Each notification ends one pause.
-        assert_eq!(pause(&peer, refused).await, None, "case {case}");
+        // Even with jitter, the backoff is longer than a hang.
+        let pause = || peer.pause(HANG * 4, refused);
+        if short {
+            let start = Instant::now();
+            wait_for(&format!("the end of the pause in case {case}"), pause()).await;
+            // At least `backoff_min`, with jitter.
+            assert!(start.elapsed() >= Duration::from_millis(25), "case {case}");
+        }
+        // Each notification ends at most one pause.
+        assert!(timeout(Duration::from_millis(200), pause()).await.is_err(), "case {case}");
     }
 }
 
@@ -108,5 +105,5 @@ fn new_hints_from_another_thread_do_not_block_a_survey() {
     std::thread::spawn(move || {
         while verifier.upgrade().map(|it| it.set_addresses(|addresses| addresses.hints.clear())).is_some() {}
     });
-    ended.recv_timeout(Duration::from_secs(60)).expect("the surveys end");
+    wait_until("the end of the surveys", || ended.try_recv());
 }

@@ -65,20 +65,33 @@ impl peer_server::Peer for StalledPeer {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_sender_buffers_little_if_the_receiver_stalls() {
+/// Starts member a, and connects it to `peer` as member b.
+async fn sender_to(peer: impl peer_server::Peer, snapshot_stall: Duration) -> Member {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (_stop, stop) = watch::channel(false);
-    let config = TransportConfig { snapshot_stall: Duration::from_millis(700), ..TransportConfig::default() };
-    let router =
-        Router::new().route_service("/quorate.peer.Peer/{*m}", peer_server::PeerServer::new(StalledPeer));
-    let port = Port::new(router, config.clone(), stop);
-    let serving = tokio::spawn(port.serve(listener.into()));
+    let router = Router::new().route_service("/quorate.peer.Peer/{*m}", peer_server::PeerServer::new(peer));
+    tokio::spawn(async move {
+        let (_running, stop) = watch::channel(false);
+        Port::new(router, long_timeouts(), stop).serve(listener.into()).await;
+    });
 
+    let config = TransportConfig { snapshot_stall, ..long_timeouts() };
     let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
     a.transport.set_peers(BTreeMap::from([(0xb, vec![url])]));
     a.expect(Event::Connected(0xb)).await;
+    a
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sender_gives_up_if_the_receiver_stalls() {
+    let mut a = sender_to(StalledPeer, Duration::from_millis(200)).await;
+    a.transport.send_snapshot(0xb, Bytes::from_static(b"m"), source(vec![record(100_000); 4000]));
+    a.expect(Event::SnapshotSent(0xb, false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sender_buffers_little_if_the_receiver_stalls() {
+    let a = sender_to(StalledPeer, HANG).await;
     let encoded = Arc::new(AtomicUsize::new(0));
     let count = encoded.clone();
     let records = move || {
@@ -89,10 +102,10 @@ async fn the_sender_buffers_little_if_the_receiver_stalls() {
         })
     };
     a.transport.send_snapshot(0xb, Bytes::from_static(b"m"), Box::new(move || Box::new(records())));
-    a.expect(Event::SnapshotSent(0xb, false)).await;
+    eventually("the first chunks", async || encoded.load(Ordering::Relaxed) >= 1 << 20).await;
+    tokio::time::sleep(Duration::from_millis(700)).await;
     let encoded = encoded.load(Ordering::Relaxed);
-    assert!((1 << 20..12 << 20).contains(&encoded), "{encoded} bytes were encoded");
-    serving.abort();
+    assert!(encoded < 12 << 20, "{encoded} bytes were encoded");
 }
 
 /// Forwards bytes to a member. Closes the first connection that has carried `limit` bytes, but no
@@ -198,22 +211,16 @@ impl peer_server::Peer for FailingPeer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sender_gives_up_if_the_peer_makes_no_progress() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let (_stop, stop) = watch::channel(false);
-    let config = TransportConfig { snapshot_stall: Duration::from_secs(1), ..TransportConfig::default() };
+async fn the_sender_retries_even_without_progress() {
     let offers = Arc::new(AtomicUsize::new(0));
-    let service = peer_server::PeerServer::new(FailingPeer(offers.clone()));
-    let router = Router::new().route_service("/quorate.peer.Peer/{*m}", service);
-    let port = Port::new(router, config.clone(), stop);
-    let serving = tokio::spawn(port.serve(listener.into()));
+    let a = sender_to(FailingPeer(offers.clone()), HANG).await;
+    a.transport.send_snapshot(0xb, Bytes::from_static(b"m"), source(vec![record(1000); 9]));
+    eventually("a second attempt", async || offers.load(Ordering::Relaxed) > 1).await;
+}
 
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
-    a.transport.set_peers(BTreeMap::from([(0xb, vec![url])]));
-    a.expect(Event::Connected(0xb)).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sender_gives_up_if_the_peer_makes_no_progress() {
+    let mut a = sender_to(FailingPeer(Arc::default()), Duration::from_millis(300)).await;
     a.transport.send_snapshot(0xb, Bytes::from_static(b"m"), source(vec![record(1000); 9]));
     a.expect(Event::SnapshotSent(0xb, false)).await;
-    assert!(offers.load(Ordering::Relaxed) > 1, "there was no second attempt");
-    serving.abort();
 }

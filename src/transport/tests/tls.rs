@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// Starts a member with a certificate from the authority `ca`.
 async fn start(id: u64, address: &str, dir: &Path, certificate: &str) -> Member {
-    start_with(id, address, dir, certificate, TransportConfig::default()).await
+    start_with(id, address, dir, certificate, long_timeouts()).await
 }
 
 async fn start_with(
@@ -49,7 +49,7 @@ async fn members_connect_with_tls() {
     let mut caller = TcpStream::connect(b.address).await.unwrap();
     caller.write_all(b"GET /version HTTP/1.1\r\nHost: b\r\n\r\n").await.unwrap();
     let mut received = Vec::new();
-    let _ = timeout(TIMEOUT, caller.read_to_end(&mut received)).await.unwrap();
+    let _ = wait_for("the response", caller.read_to_end(&mut received)).await;
     assert!(received.starts_with(b"HTTP/1.0 400 "), "{received:?}");
 }
 
@@ -73,16 +73,18 @@ async fn a_certificate_is_only_valid_for_its_member() {
 /// Sends messages while the connection is replaced `count` times, and checks that none is lost.
 async fn expect_renewals(a: &mut Member, b: &mut Member, count: usize) {
     let (mut sent, mut renewals) = (0, 0);
-    while renewals < count {
-        a.transport.send(0xb, raft([numbered(sent)]));
-        sent += 1;
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        assert!(sent < 20_000, "{renewals} renewals");
-        while let Ok(event) = a.events.try_recv() {
-            assert_eq!(event, Event::Connected(0xb));
-            renewals += 1;
+    wait_for("the renewals", async {
+        while renewals < count {
+            a.transport.send(0xb, raft([numbered(sent)]));
+            sent += 1;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            while let Ok(event) = a.events.try_recv() {
+                assert_eq!(event, Event::Connected(0xb));
+                renewals += 1;
+            }
         }
-    }
+    })
+    .await;
     assert_eq!(b.raft(sent as usize).await.0, (0..sent).map(numbered).collect::<Vec<_>>());
 }
 
@@ -93,13 +95,13 @@ async fn connections_are_renewed_without_a_lost_message() {
     ca.issue("a", 1, &["127.0.0.1"]);
     ca.issue("b", 2, &["127.0.0.2"]);
     let second = Duration::from_secs(1);
-    let config = TransportConfig { renewal_interval: second / 10, ..TransportConfig::default() };
+    let config = TransportConfig { renewal_interval: second / 10, ..long_timeouts() };
     let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "a", config).await;
     let mut b = start(0xb, "127.0.0.2:0", temp.path(), "b").await;
     connect(&mut a, &mut b).await;
     expect_renewals(&mut a, &mut b, 5).await;
 
-    let config = TransportConfig { reload_delay: second / 10, ..TransportConfig::default() };
+    let config = TransportConfig { reload_delay: second / 10, ..long_timeouts() };
     let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "a", config).await;
     connect(&mut a, &mut b).await;
     ca.issue("a", 3, &["127.0.0.1"]);
