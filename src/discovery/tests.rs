@@ -8,6 +8,7 @@ use super::*;
 use crate::setting::Audience;
 use crate::tls::TlsFiles;
 use crate::v2_client::Node;
+use crate::wait::HANG;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -238,13 +239,13 @@ fn responses_are_decoded() {
     assert_eq!(decode(200, "{}"), Err(Failure::NotKeysApi("200 \"{}\"".to_owned())));
 }
 
-/// Timeouts and delays for tests, most about 100 times shorter than the defaults.
+/// Short delays, and timeouts only for hangs.
 fn fast() -> Timing {
     let ms = Duration::from_millis;
     Timing {
-        first_contact: ms(300),
-        request: ms(2000),
-        watch: ms(2000),
+        first_contact: HANG,
+        request: HANG,
+        watch: HANG,
         backoff_min: ms(5),
         backoff_max: ms(40),
         poll_interval: ms(5),
@@ -325,15 +326,16 @@ fn empty(status: u16) -> (u16, String) {
 
 #[tokio::test]
 async fn joining_fails_if_the_service_is_unreachable() {
+    let timing = Timing { first_contact: Duration::from_millis(300), ..fast() };
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let error = join_with(&request(format!("http://{closed}/v2/keys/t")), fast(), || ()).await.unwrap_err();
+    let error = join_with(&request(format!("http://{closed}/v2/keys/t")), timing, || ()).await.unwrap_err();
     assert!(
         matches!(&error, DiscoveryError::Unreachable { reason, .. } if reason.contains("refused")),
         "{error}"
     );
 
     let unknown = "http://no-such-host.invalid/v2/keys/t".to_owned();
-    let error = join_with(&request(unknown), fast(), || ()).await.unwrap_err();
+    let error = join_with(&request(unknown), timing, || ()).await.unwrap_err();
     assert!(matches!(error, DiscoveryError::Unreachable { .. }), "{error}");
 }
 

@@ -154,7 +154,7 @@ mod tests {
         }));
         let other = async {
             let work = long_work.run(client(2), Work::Long, |_| Ok::<_, BackendError>(()));
-            let result = tokio::time::timeout(std::time::Duration::from_secs(60), work).await;
+            let result = crate::wait::wait_for("the work of the other client", work).await;
             drop(closed);
             result
         };

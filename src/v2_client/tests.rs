@@ -1,10 +1,11 @@
 //! Tests of the client, with a server that returns prepared responses.
 
 use super::*;
+use crate::wait::{HANG, wait_for};
 use futures_util::StreamExt as _;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -17,7 +18,7 @@ enum Reply {
     OnlyHeaders(&'static str),
     /// Closes the connection without a response.
     Close,
-    /// Does not respond within the timeouts of the tests.
+    /// Never responds.
     Hang,
 }
 use Reply::{Answer, Close, Hang, OnlyHeaders};
@@ -90,10 +91,7 @@ async fn handle(mut stream: TcpStream, log: Arc<Mutex<Vec<(String, String)>>>, r
         }
         OnlyHeaders(headers) => format!("HTTP/1.1 200 OK\r\n{headers}Transfer-Encoding: chunked\r\n\r\n"),
         Close => return,
-        Hang => {
-            tokio::time::sleep(Duration::from_secs(60)).await;
-            return;
-        }
+        Hang => std::future::pending().await,
     };
     stream.write_all(text.as_bytes()).await.unwrap();
 }
@@ -104,6 +102,11 @@ async fn dead_endpoint() -> String {
     format!("http://{}", listener.local_addr().unwrap())
 }
 
+/// The only timeout of this client is the one for hangs.
+fn builder() -> ClientBuilder {
+    Client::builder().timeout(None).total_timeout(HANG)
+}
+
 fn get() -> GetOptions {
     GetOptions::default()
 }
@@ -111,7 +114,7 @@ fn get() -> GetOptions {
 #[tokio::test]
 async fn the_index_term_and_cluster_id_are_read_from_the_headers() {
     let server = Server::start(&[FOUND]).await;
-    let response = Client::new([&server.url]).unwrap().get("a", &get()).await.unwrap();
+    let response = builder().build([&server.url]).unwrap().get("a", &get()).await.unwrap();
     assert_eq!(
         (response.etcd_index, response.raft_index, response.raft_term, response.cluster_id.as_str()),
         (9, 99, 3, "cdf8")
@@ -123,7 +126,7 @@ async fn the_index_term_and_cluster_id_are_read_from_the_headers() {
 #[tokio::test]
 async fn requests_have_the_expected_path_query_and_body() {
     let server = Server::start(&[FOUND]).await;
-    let client = Client::new([format!("{}/base/", server.url)]).unwrap();
+    let client = builder().build([format!("{}/base/", server.url)]).unwrap();
     let read = GetOptions { recursive: true, sorted: true, quorum: Some(false) };
     client.get("/", &read).await.unwrap();
     let condition = Condition { value: Some("a b&c".to_owned()), index: Some(7) };
@@ -163,7 +166,8 @@ async fn requests_have_the_expected_path_query_and_body() {
 async fn a_failed_endpoint_is_not_used_while_another_one_responds() {
     let server = Server::start(&[FOUND]).await;
     let leaderless = Server::start(&[NO_LEADER]).await;
-    let client = Client::new([dead_endpoint().await, leaderless.url.clone(), server.url.clone()]).unwrap();
+    let client =
+        builder().build([dead_endpoint().await, leaderless.url.clone(), server.url.clone()]).unwrap();
     client.get("a", &get()).await.unwrap();
     client.get("a", &get()).await.unwrap();
     assert_eq!((leaderless.lines().len(), server.lines().len()), (1, 2));
@@ -174,38 +178,38 @@ async fn the_error_lists_the_failure_of_each_endpoint() {
     let server = Server::start(&[NO_LEADER]).await;
     let broken = Server::start(&[Answer(502, "", "")]).await;
     let closing = Server::start(&[Close]).await;
-    let hanging = Server::start(&[Hang]).await;
     let dead = dead_endpoint().await;
-    let all = [&server.url, &broken.url, &closing.url, &hanging.url, &dead];
-    let client = Client::builder().timeout(Duration::from_millis(200)).build(all).unwrap();
+    let all = [&server.url, &broken.url, &closing.url, &dead];
+    let client = builder().build(all).unwrap();
     let error = client.get("a", &get()).await.unwrap_err();
     let Error::Cluster(failures) = &error else { panic!("{error:?}") };
     let kinds: Vec<_> = failures.iter().map(|failure| failure.kind).collect();
     assert_eq!(
         kinds,
-        [
-            FailureKind::NoLeader,
-            FailureKind::Status(502),
-            FailureKind::Broken,
-            FailureKind::Timeout,
-            FailureKind::Connect
-        ]
+        [FailureKind::NoLeader, FailureKind::Status(502), FailureKind::Broken, FailureKind::Connect]
     );
     assert!(!error.is_connection());
     let address = dead.trim_start_matches("http://");
-    assert_eq!(failures[4].text, format!("dial tcp {address}: connect: connection refused"));
+    assert_eq!(failures[3].text, format!("dial tcp {address}: connect: connection refused"));
     assert_eq!(failures[0].text, format!("client: etcd member {} has no leader", server.url));
     assert_eq!(failures.iter().map(|f| &f.endpoint).collect::<Vec<_>>(), all);
 }
 
 #[tokio::test]
+async fn the_request_timeout_applies_to_each_endpoint() {
+    let (first, second) = (Server::start(&[Hang]).await, Server::start(&[Hang]).await);
+    let client = builder().timeout(Duration::from_millis(100)).build([&first.url, &second.url]).unwrap();
+    let error = client.get("a", &get()).await.unwrap_err();
+    let Error::Cluster(failures) = &error else { panic!("{error:?}") };
+    let seen: Vec<_> = failures.iter().map(|failure| (&failure.endpoint, failure.kind)).collect();
+    assert_eq!(seen, [(&first.url, FailureKind::Timeout), (&second.url, FailureKind::Timeout)]);
+}
+
+#[tokio::test]
 async fn the_total_timeout_applies_without_a_request_timeout() {
     let hanging = Server::start(&[Hang]).await;
-    let client = Client::builder()
-        .timeout(None)
-        .total_timeout(Duration::from_millis(100))
-        .build([&hanging.url])
-        .unwrap();
+    let client =
+        builder().timeout(None).total_timeout(Duration::from_millis(100)).build([&hanging.url]).unwrap();
     assert_eq!(client.get("a", &get()).await, Err(Error::Timeout));
 }
 
@@ -214,7 +218,7 @@ async fn creations_and_deletions_are_not_repeated() {
     let server = Server::start(&[FOUND]).await;
     for reply in [&[Close], &[NO_LEADER]] {
         let failing = Server::start(reply).await;
-        let client = || Client::new([&failing.url, &server.url]).unwrap();
+        let client = || builder().build([&failing.url, &server.url]).unwrap();
         let before = server.lines().len();
         for outcome in [
             client().create("k", "v", None).await,
@@ -228,7 +232,7 @@ async fn creations_and_deletions_are_not_repeated() {
         assert_eq!(server.lines().len(), before + 1);
     }
     // The client repeats a request that was certainly not sent.
-    let client = Client::new([dead_endpoint().await, server.url.clone()]).unwrap();
+    let client = builder().build([dead_endpoint().await, server.url.clone()]).unwrap();
     client.create("k", "v", None).await.unwrap();
 }
 
@@ -236,31 +240,49 @@ async fn creations_and_deletions_are_not_repeated() {
 async fn an_endpoint_that_has_failed_is_not_asked_again_at_once() {
     let server = Server::start(&[FOUND]).await;
     let hanging = Server::start(&[Hang]).await;
-    for reply in [&[Close], &[NO_LEADER], &[Hang]] {
+    for reply in [&[Close], &[NO_LEADER]] {
         let failing = Server::start(reply).await;
-        let builder = Client::builder().timeout(Duration::from_millis(200));
-        let client = builder.build([&failing.url, &server.url]).unwrap();
-        client.create("k", "v", None).await.unwrap_err();
+        let client = builder().build([&failing.url, &server.url]).unwrap();
+        assert!(matches!(client.create("k", "v", None).await, Err(Error::Uncertain(_))));
         client.create("k", "v", None).await.unwrap();
         assert_eq!(failing.lines().len(), 1);
     }
-    let builder = Client::builder().total_timeout(Duration::from_millis(200));
-    let client = builder.build([&hanging.url, &server.url]).unwrap();
-    assert_eq!(client.get("a", &get()).await, Err(Error::Timeout));
-    client.get("a", &get()).await.unwrap();
+
+    let (short, urls) = (Duration::from_millis(200), [&hanging.url, &server.url]);
+    let per_request = builder().timeout(short).build(urls).unwrap();
+    assert!(matches!(per_request.create("k", "v", None).await, Err(Error::Uncertain(_))));
+    let per_call = builder().total_timeout(short).build(urls).unwrap();
+    assert_eq!(per_call.get("a", &get()).await, Err(Error::Timeout));
+    for client in [per_request, per_call] {
+        // The short timeouts do not apply to a watch.
+        wait_for("the event", client.watch("/a", &WatchOptions::default())).await.unwrap();
+    }
+    assert!(!hanging.lines().iter().any(|line| line.contains("wait=true")), "{:?}", hanging.lines());
+}
+
+/// Refreshes a TTL of 3 seconds while the first endpoint fails. Returns how long that takes.
+async fn refresh_despite(failure: &'static [Reply]) -> Duration {
+    let (failing, server) = (Server::start(failure).await, Server::start(&[FOUND]).await);
+    let client = builder().build([&failing.url, &server.url]).unwrap();
+    let options = SetOptions { refresh: true, prev_index: Some(7), ttl: Some(3), ..SetOptions::default() };
+    let started = Instant::now();
+    client.set("k", "", &options).await.unwrap();
+    assert_eq!(server.lines().len(), 1);
+    started.elapsed()
 }
 
 #[tokio::test]
 async fn a_refresh_is_repeated_at_another_endpoint() {
-    let (failing, server) = (Server::start(&[Close]).await, Server::start(&[FOUND]).await);
-    let client = Client::new([&failing.url, &server.url]).unwrap();
-    let options = SetOptions { refresh: true, prev_index: Some(7), ttl: Some(3), ..SetOptions::default() };
-    client.set("k", "", &options).await.unwrap();
+    refresh_despite(&[Close]).await;
+    refresh_despite(&[Hang]).await;
+}
 
-    // Clients refresh a key after a second if its TTL is 3 seconds, and some give up after another one.
-    let hanging = Server::start(&[Hang]).await;
-    let client = Client::new([&hanging.url, &server.url]).unwrap();
-    tokio::time::timeout(Duration::from_secs(1), client.set("k", "", &options)).await.unwrap().unwrap();
+/// Clients refresh such a key after a second, and some give up after another one.
+#[tokio::test]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_a_refresh_is_repeated_within_a_third_of_its_ttl() {
+    let taken = refresh_despite(&[Hang]).await;
+    assert!(taken < Duration::from_secs(1), "took {taken:?}");
 }
 
 #[tokio::test]
@@ -273,9 +295,9 @@ async fn a_machine_that_does_not_respond_is_left_out() {
     let _queued = TcpStream::connect(address).await.unwrap();
 
     let server = Server::start(&[FOUND]).await;
-    let client = Client::new([&format!("http://{address}"), &server.url]).unwrap();
+    let client = builder().build([&format!("http://{address}"), &server.url]).unwrap();
     client.create("k", "v", None).await.unwrap();
-    let alone = Client::new([&format!("http://{address}")]).unwrap().get("a", &get()).await.unwrap_err();
+    let alone = builder().build([&format!("http://{address}")]).unwrap().get("a", &get()).await.unwrap_err();
     assert!(alone.to_string().contains(&format!("dial tcp {address}: i/o timeout")), "{alone}");
 }
 
@@ -285,7 +307,7 @@ async fn the_errors_of_keys_and_members_requests_are_decoded() {
         Answer(404, "", r#"{"errorCode":100,"message":"Key not found","cause":"/a","index":7}"#);
     const REFUSED: Reply = Answer(409, "", r#"{"message":"membership: peerURL exists"}"#);
     let server = Server::start(&[MISSING, REFUSED, Answer(404, "", "404 page not found\n")]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     let error = client.get("a", &get()).await.unwrap_err();
     assert_eq!((error.api_code(), error.to_string().as_str()), (Some(100), "100: Key not found (/a) [7]"));
     let error = client.member_add(&["http://h:1".to_owned()]).await.unwrap_err();
@@ -297,12 +319,12 @@ async fn the_errors_of_keys_and_members_requests_are_decoded() {
 #[tokio::test]
 async fn redirects_keep_method_and_body() {
     let server = Server::start(&[Answer(307, "Location: /v2/keys/elsewhere?x=y\r\n", ""), FOUND]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     client.set("k", "v", &SetOptions::default()).await.unwrap();
     let seen = server.seen.lock().unwrap().clone();
     assert_eq!(seen[1], ("PUT /v2/keys/elsewhere?x=y".to_owned(), "value=v".to_owned()));
     let looping = Server::start(&[Answer(307, "Location: /v2/keys/k\r\n", "")]).await;
-    let outcome = Client::new([&looping.url]).unwrap().get("k", &get()).await;
+    let outcome = builder().build([&looping.url]).unwrap().get("k", &get()).await;
     assert!(matches!(outcome, Err(Error::Cluster(_))), "{outcome:?}");
     assert_eq!(looping.lines().len(), 11);
 }
@@ -313,7 +335,7 @@ async fn a_redirect_takes_the_password_only_to_endpoints() {
     let location = format!("Location: {}/moved\r\n", target.url);
     let first = Server::start(vec![Answer(307, location.leak(), "")].leak()).await;
     for endpoints in [vec![&first.url], vec![&first.url, &target.url]] {
-        let client = Client::builder().credentials("u", "pw").build(endpoints).unwrap();
+        let client = builder().credentials("u", "pw").build(endpoints).unwrap();
         client.get("k", &get()).await.unwrap();
     }
     assert!(first.lines().iter().all(|line| line.ends_with("with a password")));
@@ -330,7 +352,7 @@ async fn a_watch_continues_after_polls_without_an_event() {
         Answer(400, "", r#"{"errorCode":401,"message":"gone","cause":"[80/78]","index":99}"#),
     ])
     .await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     let events: Vec<_> = client.events_from("/a", true, 0).collect().await;
     let indexes: Vec<_> = events.iter().flatten().map(|event| event.node.modified_index).collect();
     assert_eq!(indexes, [60, 77]);
@@ -343,7 +365,7 @@ async fn a_watch_continues_after_polls_without_an_event() {
 #[tokio::test]
 async fn a_watch_of_a_cluster_without_writes_continues_with_the_first_event() {
     let server = Server::start(&[OnlyHeaders("X-Etcd-Index: 0\r\n"), FOUND]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     client.watch("/a", &WatchOptions::default()).await.unwrap();
     assert_eq!(server.lines()[1], "GET /v2/keys/a?recursive=false&wait=true&waitIndex=1");
 }
@@ -351,7 +373,7 @@ async fn a_watch_of_a_cluster_without_writes_continues_with_the_first_event() {
 #[tokio::test]
 async fn after_index_is_exclusive() {
     let server = Server::start(&[FOUND]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     client.watch("/a", &WatchOptions { after_index: 6, recursive: true }).await.unwrap();
     assert_eq!(server.lines(), ["GET /v2/keys/a?recursive=true&wait=true&waitIndex=7"]);
 }
@@ -365,12 +387,12 @@ async fn sync_replaces_the_endpoints_by_the_client_urls_of_the_members() {
             {"id":"b2","name":"","peerURLs":["http://p:2"],"clientURLs":null}]}"#,
     );
     let server = Server::start(&[MEMBERS, MEMBERS, Answer(200, "", r#"{"members":[]}"#)]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     let members = client.members().await.unwrap();
     assert_eq!((members[0].id.as_str(), members[1].client_urls.len()), ("a1", 0));
     client.sync().await.unwrap();
     assert_eq!(client.endpoints(), ["http://c:1", "http://c:2"]);
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     assert_eq!(client.sync().await, Err(Error::NoEndpoints));
     assert_eq!(client.endpoints(), [server.url]);
 }
@@ -379,7 +401,7 @@ async fn sync_replaces_the_endpoints_by_the_client_urls_of_the_members() {
 async fn a_client_can_keep_endpoints_that_no_member_announces() {
     const MEMBERS: &str = r#"{"members":[{"id":"a1","clientURLs":["http://announced:1"]}]}"#;
     let server = Server::start(&[Answer(200, "", MEMBERS), FOUND]).await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     client.sync_and_keep(&["http://other:1".to_owned(), server.url.clone()]).await.unwrap();
     assert_eq!(client.endpoints(), ["http://other:1", &server.url, "http://announced:1"]);
     client.get("a", &get()).await.unwrap();
@@ -396,7 +418,7 @@ async fn all_formats_of_version_and_health_are_decoded() {
         Answer(200, "", "fine"),
     ])
     .await;
-    let client = Client::new([&server.url]).unwrap();
+    let client = builder().build([&server.url]).unwrap();
     assert_eq!(client.version().await.unwrap().server, "0.4.6");
     assert_eq!(client.version().await.unwrap().cluster, "3.4.0");
     for healthy in [true, false, true] {
@@ -421,7 +443,7 @@ fn invalid_endpoints_are_rejected() {
 #[tokio::test]
 async fn a_failed_https_connection_does_not_panic() {
     let address = dead_endpoint().await.replace("http://", "https://");
-    let outcome = Client::new([address]).unwrap().get("a", &get()).await;
+    let outcome = builder().build([address]).unwrap().get("a", &get()).await;
     assert!(matches!(outcome, Err(Error::Cluster(_) | Error::InvalidConfig(_))), "{outcome:?}");
 }
 
@@ -430,7 +452,7 @@ async fn the_file_of_a_certificate_may_lack_its_last_newline() {
     let temp = tempfile::tempdir().unwrap();
     crate::tls::tests::certificates::Authority::new(temp.path(), "ca").issue("client", 1, &[]);
     let read = |name: &str| std::fs::read_to_string(temp.path().join(name)).unwrap();
-    let client = Client::builder().ca_pem(read("ca.crt"));
+    let client = builder().ca_pem(read("ca.crt"));
     let client = client.identity_pem(read("client.crt").trim_end(), read("client.key"));
     let endpoint = dead_endpoint().await.replace("http://", "https://");
     let error = client.build([endpoint]).unwrap().get("a", &get()).await.unwrap_err();
@@ -452,7 +474,7 @@ async fn the_error_names_the_right_scheme() {
         stream.read_to_end(&mut Vec::new()).await
     });
     for (url, expected) in [(tls.url, "begins with https://"), (plain, "begins with http://")] {
-        let client = Client::builder().ca_pem(ca.clone()).build([url]).unwrap();
+        let client = builder().ca_pem(ca.clone()).build([url]).unwrap();
         let error = client.get("a", &get()).await.unwrap_err();
         let Error::Cluster(failures) = error else { panic!("{error:?}") };
         assert_eq!(failures[0].kind, FailureKind::Tls);

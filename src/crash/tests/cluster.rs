@@ -5,18 +5,16 @@ use super::super::DIR_VARIABLE;
 use super::http::{Connection, Response};
 use super::load::Load;
 use super::process::{KILL_WITH_THREAD, Process, flags, free_port};
+use crate::wait::wait_until;
 use rustix::process::Signal;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// The environment variable with a member's flags, one per line.
 pub const MEMBER_VARIABLE: &str = "QUORATE_CRASH_MEMBER";
-
-/// Timeout for every wait. Long, because the machine may be busy.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three members of the cluster and one slot for a new member.
 pub const SLOTS: usize = 4;
@@ -135,12 +133,13 @@ impl Cluster {
     /// Waits until the member has crashed at the armed point. Calls `meanwhile` repeatedly during
     /// the wait.
     pub fn await_crash(&mut self, at: usize, point: &str, mut meanwhile: impl FnMut(&mut Self)) {
-        let deadline = Instant::now() + TIMEOUT;
-        while self.is_running(at) {
-            assert!(Instant::now() < deadline, "m{at} does not reach {point}: {}", self.log_tail(at));
-            meanwhile(self);
-            std::thread::sleep(Duration::from_millis(3));
-        }
+        wait_until(&format!("the crash of m{at} at {point}"), || {
+            let is_running = self.is_running(at);
+            if is_running {
+                meanwhile(self);
+            }
+            !is_running
+        });
         self.kill(at);
         let crashed = fs::read_to_string(self.slots[at].dir.join("crashed")).unwrap_or_default();
         assert_eq!(crashed, point, "m{at} did not crash at this point: {}", self.log_tail(at));
@@ -169,20 +168,9 @@ impl Cluster {
         self.connect(at).get(path).ok()
     }
 
-    /// Waits until `found` returns a value. A timeout prints the log of the member `at`.
+    /// Waits until `found` returns a value. A hang refers to the log of the member `at`.
     pub fn until<T>(&mut self, at: usize, what: &str, mut found: impl FnMut(&mut Self) -> Option<T>) -> T {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(found) = found(self) {
-                return found;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "{what}: not within {TIMEOUT:?}; log of m{at}: {}",
-                self.log_tail(at)
-            );
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait_until(&format!("{what:?} (see the log of m{at})"), || found(self))
     }
 
     pub fn leader(&mut self) -> usize {
@@ -242,6 +230,9 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         (0..SLOTS).for_each(|at| self.kill(at));
         if std::thread::panicking() {
+            for at in (0..SLOTS).filter(|at| self.slots[*at].dir.join("log").exists()) {
+                eprintln!("log of m{at}: {}", self.log_tail(at));
+            }
             self.scratch.disable_cleanup(true);
             eprintln!("logs and data are kept in {}", self.scratch.path().display());
         }

@@ -16,6 +16,7 @@ mod process;
 mod scenarios;
 
 use crate::server::config::{Invocation, parse};
+use crate::wait;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Instant;
@@ -40,9 +41,12 @@ fn a_member_recovers_from_a_crash_at_every_point() {
     }
     run("forming with a discovery URL", &mut scenarios::discover);
     run("stopping", &mut scenarios::stop);
+    run("enough writes", &mut |cluster| {
+        let load = cluster.load.as_ref().unwrap();
+        wait::wait_until("1,000 acknowledged writes", || load.acknowledged() > 1_000);
+    });
     run("forcing a new cluster", &mut scenarios::force_new_cluster);
-    let acknowledged = cluster.load.take().map_or(0, load::Load::stop);
-    assert!(acknowledged > 1_000, "only {acknowledged} writes were acknowledged");
+    cluster.load.take().unwrap().stop();
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub fn form_cluster(cluster: &mut Cluster) {
         cluster.until(1, "bulk is written", |_| connection.put(&path, &form).ok());
     }
     let addresses: Vec<_> = cluster.members.iter().map(|at| cluster.slots[*at].address).collect();
-    cluster.load = Some(Load::start(&addresses, 2));
+    cluster.load = Some(Load::start_with_timeout(&addresses, 2, Duration::from_millis(400)));
 }
 
 fn choose_member(cluster: &mut Cluster, role: Role) -> usize {

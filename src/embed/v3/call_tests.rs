@@ -1,6 +1,7 @@
 //! What the errors of etcd and of all releases mean, above all for a write.
 
 use super::*;
+use crate::wait::HANG;
 use Code::{Cancelled, DataLoss, InvalidArgument, NotFound, OutOfRange, ResourceExhausted, Unavailable};
 use bytes::Bytes;
 use tokio::net::TcpListener;
@@ -89,7 +90,8 @@ fn errors_before_the_end_of_an_upgrade_name_the_call_that_ends_it() {
 #[tokio::test]
 async fn a_write_whose_response_is_too_large_for_the_client_may_have_been_applied() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = crate::Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap().v3();
+    let builder = crate::Client::builder().timeout(HANG).total_timeout(HANG);
+    let client = builder.build([format!("http://{}", listener.local_addr().unwrap())]).unwrap().v3();
     tokio::spawn(async move {
         let mut connection = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
         while let Some(Ok((_, mut responder))) = connection.accept().await {

@@ -320,6 +320,7 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::frontend::ServeConfig;
+    use crate::wait::{HANG, eventually};
     use tokio::io::AsyncReadExt as _;
 
     #[tokio::test]
@@ -334,8 +335,7 @@ mod tests {
         let counters = Arc::clone(&app.counters);
         let (running, mut server) = watch::channel(ServerState::Running);
         let (mut client, socket) = tokio::io::duplex(64); // less than a head
-        let second = Duration::from_secs(1);
-        let limits = Limits { header: second * 60, idle: second * 60, write_stall: second * 60 };
+        let limits = Limits { header: HANG, idle: HANG, write_stall: HANG };
         let client_side = Client::plain([127, 0, 0, 1].into());
         let state = ConnectionState::new(Arc::default(), Arc::clone(&app.client_memory), client_side);
         let mut socket = TimedStream::new(socket, state.clone(), limits);
@@ -348,9 +348,7 @@ mod tests {
             (state.is_sent(), detached::finish_response(&mut socket, watch).await)
         });
         client.write_all(b"GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
-        while counters.watchers() == 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually("the watcher", async || counters.watchers() > 0).await;
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.push(client.read_u8().await.unwrap());

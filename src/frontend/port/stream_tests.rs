@@ -1,15 +1,12 @@
 use super::*;
 use crate::frontend::shared::client_memory::ClientMemory;
 use crate::frontend::shared::state::Client;
+use crate::wait::{HANG, wait_for};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-const LIMITS: Limits = Limits {
-    header: Duration::from_millis(80),
-    // Long, so that a busy machine does not exceed it.
-    idle: Duration::from_secs(10),
-    write_stall: Duration::from_millis(80),
-};
+const LIMITS: Limits =
+    Limits { header: Duration::from_millis(80), idle: HANG.saturating_mul(2), write_stall: HANG };
 
 fn pair() -> (DuplexStream, ConnectionState, TimedStream<DuplexStream>) {
     pair_with(LIMITS)
@@ -31,13 +28,16 @@ async fn the_header_timeout_covers_the_whole_head() {
         }
     });
     let started = Instant::now();
-    let error = loop {
-        if let Err(error) = server.read_u8().await {
-            break error;
+    let error = wait_for("the header timeout", async {
+        loop {
+            if let Err(error) = server.read_u8().await {
+                break error;
+            }
         }
-    };
+    })
+    .await;
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-    assert!((LIMITS.header..LIMITS.idle).contains(&started.elapsed()));
+    assert!(started.elapsed() >= LIMITS.header);
     drop(server);
     trickle.await.unwrap();
 }
@@ -81,7 +81,7 @@ async fn a_response_that_looks_like_a_status_is_sent_unchanged() {
 
 #[tokio::test]
 async fn a_write_without_progress_times_out() {
-    let (_client, state, mut server) = pair();
+    let (_client, state, mut server) = pair_with(Limits { write_stall: Duration::from_millis(80), ..LIMITS });
     let _in_flight = state.begin_request();
     let error = server.write_all(b"more than fits in there").await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);

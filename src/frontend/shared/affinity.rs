@@ -224,8 +224,8 @@ mod tests {
     use crate::frontend::port::stream::{Limits, TimedStream};
     use crate::frontend::shared::client_memory::ClientMemory;
     use crate::frontend::shared::state::{Client, ConnectionState};
+    use crate::wait::{HANG, eventually};
     use std::thread::{self, ThreadId};
-    use std::time::Duration;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::{mpsc, oneshot};
@@ -264,8 +264,7 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         let (seen, mut threads) = mpsc::unbounded_channel();
-        let limit = Duration::from_secs(60);
-        let limits = Limits { header: limit, idle: limit, write_stall: limit };
+        let limits = Limits { header: HANG, idle: HANG, write_stall: HANG };
         let serve = |affinity| {
             let client = Client::plain([127, 0, 0, 1].into());
             let state = ConnectionState::new(affinity, ClientMemory::new(1 << 20), client);
@@ -318,13 +317,12 @@ mod tests {
         let another = serve(false);
         assert!(!on_core(&another).await && !on_core(&another).await && !on_core(&few[0]).await);
         drop(another);
-        while active.load(Ordering::Relaxed) > CORE_CONNECTIONS_MAX {
-            tokio::task::yield_now().await;
-        }
+        eventually("the end of one connection", async || {
+            active.load(Ordering::Relaxed) <= CORE_CONNECTIONS_MAX
+        })
+        .await;
         assert!(on_core(&few[0]).await && on_core(&few[1]).await);
         drop((watchers, few));
-        while active.load(Ordering::Relaxed) > 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually("the end of all connections", async || active.load(Ordering::Relaxed) == 0).await;
     }
 }

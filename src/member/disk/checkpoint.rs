@@ -106,7 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_is_not_throttled_while_the_member_stops() {
+    #[ignore = "needs an idle machine: tests/run timed"]
+    fn timed_a_checkpoint_is_not_throttled_while_the_member_stops() {
         let (running, may_pause) = crossbeam_channel::bounded::<()>(0);
         drop(running);
         let started = Instant::now();

@@ -140,9 +140,15 @@ fn only_one_process_can_lock_a_directory() {
     // The lock is released even if the process is killed.
     holder.kill().unwrap();
     holder.wait().unwrap();
-    let data_dir = DataDir::open(dir.path()).unwrap();
+    let _data_dir = DataDir::open(dir.path()).unwrap();
     assert!(matches!(DataDir::open(dir.path()), Err(StorageError::Locked { .. })));
-    // A lock that is released soon, as after a restart, does not prevent the start.
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_a_lock_that_is_released_soon_does_not_prevent_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = DataDir::open(dir.path()).unwrap();
     let release = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(50));
         drop(data_dir);

@@ -8,6 +8,7 @@ use crate::member::Consistency;
 use crate::replica::{Migration, MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Key;
 use crate::tls::TlsFiles;
+use crate::wait::{eventually, wait_for};
 use crate::{Config, Server};
 use std::fmt::Write as _;
 use std::io;
@@ -16,10 +17,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep, timeout};
-
-/// Longer than the longest timeout of a copier.
-const TIMEOUT: Duration = Duration::from_secs(40);
+use tokio::time::{Instant, sleep};
 
 /// How the etcd fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,14 +117,18 @@ impl FakeEtcd {
         if status != 500 {
             write!(head, "X-Etcd-Index: {}\r\n", nodes.len()).unwrap();
         }
+        let is_slow = fault == Fault::SlowLink && first.is_some();
+        if is_slow {
+            // Simultaneous requests arrive meanwhile.
+            sleep(Duration::from_millis(50)).await;
+        }
         stream.write_all((head + "\r\n").as_bytes()).await?;
         if body.is_empty() {
             // Until the client gives up.
             return stream.read(&mut [0]).await.map(drop);
         }
         let (first_part, rest) = body.split_at(body.len() / 2);
-        if fault == Fault::SlowLink && first.is_some() {
-            sleep(Duration::from_millis(50)).await;
+        if is_slow {
             if self.state.lock().unwrap().requests > number {
                 sleep(Duration::from_millis(700)).await;
             }
@@ -148,7 +150,10 @@ impl Cluster {
     async fn start(quota_bytes: i64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let config = Config::new("m1", dir.path()).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
-        let server = Server::start(Config { quota_backend_bytes: quota_bytes, ..config }).await.unwrap();
+        // The timeout of requests grows with the election timeout.
+        let config =
+            Config { quota_backend_bytes: quota_bytes, election_timeout: Duration::from_secs(30), ..config };
+        let server = Server::start(config).await.unwrap();
         server.ready().await.unwrap();
         Self { server, _dir: dir }
     }
@@ -168,15 +173,11 @@ impl Cluster {
     }
 
     async fn wait_until(&self, is_reached: impl Fn(&Migration) -> bool) -> Arc<Migration> {
-        let started = Instant::now();
-        loop {
+        eventually("a state of the migration", async || {
             let migration = self.server.handle().summary().migration.clone().unwrap();
-            if is_reached(&migration) {
-                return migration;
-            }
-            assert!(started.elapsed() < TIMEOUT, "{migration:?}");
-            sleep(Duration::from_millis(20)).await;
-        }
+            if is_reached(&migration) { Ok(migration) } else { Err(migration) }
+        })
+        .await
     }
 }
 
@@ -187,7 +188,7 @@ async fn a_slow_link_hides_no_event() {
     let (sender, mut changes) = queue(1 << 20);
     let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
     for expected in 1..=4 {
-        let change = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap();
+        let change = wait_for("a change", changes.recv()).await.unwrap();
         assert!(
             matches!(&change, Change::Event(event) if event.node.modified_index == expected),
             "{change:?}"
@@ -203,7 +204,7 @@ async fn a_busy_etcd_is_caught_up_with() {
     let (sender, mut changes) = queue(1 << 20);
     let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
     let mut restarts = 0;
-    while let Change::Restart(_) = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap() {
+    while let Change::Restart(_) = wait_for("a change", changes.recv()).await.unwrap() {
         restarts += 1;
     }
     assert_eq!(restarts, 2);
@@ -222,8 +223,8 @@ async fn a_cut_over_without_space_releases_the_clients() {
     assert!(migration.report.contains("space exceeded"), "{migration:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_copier_does_not_wait_for_a_lost_etcd() {
+/// Aborts the migration from an etcd that sends no events. Returns how long the next copy takes.
+async fn copy_after_a_lost_etcd() -> Duration {
     let etcd = FakeEtcd::start(3, 10, Fault::NoEvents).await;
     let cluster = Cluster::start(0).await;
     cluster.copy(&etcd, 1).await;
@@ -235,7 +236,19 @@ async fn a_copier_does_not_wait_for_a_lost_etcd() {
     cluster.copy(&other, 1).await;
     let started = Instant::now();
     cluster.wait_until(|migration| migration.is_complete).await;
-    assert!(started.elapsed() < Duration::from_secs(8), "an aborted migration delays the next one");
+    started.elapsed()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copier_does_not_wait_for_a_lost_etcd() {
+    copy_after_a_lost_etcd().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_an_aborted_migration_does_not_delay_the_next_one() {
+    let taken = copy_after_a_lost_etcd().await;
+    assert!(taken < Duration::from_secs(8), "took {taken:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -259,12 +272,14 @@ async fn an_etcd_that_never_answers_is_lost() {
     cluster.copy(&etcd, 3).await;
     cluster.wait_until(|migration| migration.is_complete).await;
     etcd.set_fault(Fault::Silent);
+    let handle = cluster.server.handle();
+    let before = handle.clock().cluster;
     cluster.cut_over(true).await;
     let migration = cluster.wait_until(Migration::is_finished).await;
     assert!(migration.report.contains("Later changes are lost"), "{migration:?}");
-    let handle = cluster.server.handle();
     let view = handle.read(Consistency::Local).await.unwrap();
     let deadline = view.store.get(&Key::parse(b"/1")).unwrap().deadline().unwrap();
-    let remaining_ms = deadline.0 - handle.clock().cluster.0;
-    assert!(remaining_ms > 30_000, "the key expires before its client can refresh it: {remaining_ms} ms");
+    // The cut-over itself waits 20 s for the etcd.
+    let lifetime_ms = deadline.0 - before.0;
+    assert!(lifetime_ms > 50_000, "the key expires before its client can refresh it: {lifetime_ms} ms");
 }

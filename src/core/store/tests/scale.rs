@@ -42,7 +42,8 @@ fn a_key_may_have_eight_thousand_levels() {
 
 /// The thread of the consensus looks for the watchers of each event.
 #[test]
-fn watchers_that_do_not_match_cost_nothing() {
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_watchers_that_do_not_match_cost_nothing() {
     let mut hub = WatcherHub::new();
     for _ in 0..20_000 {
         hub.insert(Key::root(), false);

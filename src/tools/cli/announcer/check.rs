@@ -116,11 +116,7 @@ mod tests {
             ("printf %01000000d 0; exit 1", Err(long.as_str())),
             ("kill -9 $$", Err("signal 9 (SIGKILL)")),
         ] {
-            assert_eq!(
-                run(command, Duration::from_secs(60)).await,
-                expected.map_err(str::to_owned),
-                "{command}"
-            );
+            assert_eq!(run(command, crate::wait::HANG).await, expected.map_err(str::to_owned), "{command}");
         }
     }
 
