@@ -26,8 +26,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// Timeout of a handshake.
+/// Timeout of a handshake for a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout of a handshake between members, which may both run on busy hosts. The peer port limits
+/// the number of unfinished handshakes together with its other connections.
+const MEMBER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Upper bound of log lines about failed handshakes.
 const LINES_PER_MINUTE: u32 = 10;
@@ -116,7 +120,7 @@ impl TlsPort {
     /// Waits for the handshake of a caller. Logs failures, but not more than a few per minute.
     ///
     /// # Errors
-    /// The handshake failed, or took longer than 5 seconds.
+    /// The handshake failed, or timed out.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<SecureStream> {
         // A Unix socket has no address.
         let address = socket.peer_addr().ok().map(tracing::field::display);
@@ -128,7 +132,11 @@ impl TlsPort {
         let accept = move |socket| async move {
             acceptor.accept(refuse_plain_http(socket, is_from_secret).await?).await
         };
-        let stream = self.handshake(socket, accept).await.map_err(|error| self.explained(error));
+        let limit = match self.settings.role {
+            Role::Clients => HANDSHAKE_TIMEOUT,
+            Role::Members => MEMBER_HANDSHAKE_TIMEOUT,
+        };
+        let stream = self.handshake(socket, limit, accept).await.map_err(|error| self.explained(error));
         let stream = stream.and_then(|stream| self.finish(stream.into(), Side::Client, credentials));
         match &stream {
             // For example, a load balancer that checks whether the port is open.
@@ -146,14 +154,14 @@ impl TlsPort {
     /// Starts the handshake with another member, which must have a certificate for `host`.
     ///
     /// # Errors
-    /// The handshake failed, or took longer than 5 seconds.
+    /// The handshake failed, or timed out.
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<SecureStream> {
-        self.connect_for(b"h2", host, socket).await
+        self.connect_for(b"h2", host, socket, MEMBER_HANDSHAKE_TIMEOUT).await
     }
 
     /// Like [`Self::connect`], for a [`Tunnel`](super::Tunnel).
     pub(crate) async fn open_tunnel(&self, host: &str, socket: TcpStream) -> io::Result<SecureStream> {
-        self.connect_for(TUNNEL_PROTOCOL, host, socket).await
+        self.connect_for(TUNNEL_PROTOCOL, host, socket, HANDSHAKE_TIMEOUT).await
     }
 
     async fn connect_for(
@@ -161,13 +169,14 @@ impl TlsPort {
         protocol: &'static [u8],
         host: &str,
         socket: TcpStream,
+        limit: Duration,
     ) -> io::Result<SecureStream> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let mut credentials = self.credentials.subscribe();
         let config = credentials.borrow_and_update().client.clone();
         let (connector, server) = (TlsConnector::from(config), host.clone());
         let connect = move |socket| connector.with_alpn(vec![protocol.to_vec()]).connect(server, socket);
-        let stream = self.handshake(socket, connect).await.map_err(|error| self.explained(error))?;
+        let stream = self.handshake(socket, limit, connect).await.map_err(|error| self.explained(error))?;
         self.finish(
             stream.into(),
             Side::Server(self.settings.server_name.clone().unwrap_or(host)),
@@ -216,6 +225,7 @@ impl TlsPort {
     async fn handshake<S, F>(
         &self,
         socket: TcpStream,
+        limit: Duration,
         start: impl FnOnce(TcpStream) -> F + Send + 'static,
     ) -> io::Result<S>
     where
@@ -223,10 +233,10 @@ impl TlsPort {
         F: Future<Output = io::Result<S>> + Send + 'static,
     {
         if Handle::current().id() == self.runtime.id() {
-            return in_time(start(socket)).await;
+            return in_time(limit, start(socket)).await;
         }
         let socket = socket.into_std()?;
-        let handshake = async move { in_time(start(TcpStream::from_std(socket)?)).await };
+        let handshake = async move { in_time(limit, start(TcpStream::from_std(socket)?)).await };
         // A `JoinSet` aborts the handshake if this future is dropped.
         let mut task = JoinSet::new();
         task.spawn_on(handshake, &self.runtime);
@@ -260,8 +270,8 @@ impl TlsPort {
     }
 }
 
-async fn in_time<S>(handshake: impl Future<Output = io::Result<S>>) -> io::Result<S> {
-    let result = timeout(HANDSHAKE_TIMEOUT, handshake).await;
+async fn in_time<S>(limit: Duration, handshake: impl Future<Output = io::Result<S>>) -> io::Result<S> {
+    let result = timeout(limit, handshake).await;
     result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "it took too long")))
 }
 

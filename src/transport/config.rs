@@ -27,6 +27,7 @@ pub struct TransportConfig {
     /// How long the connections may continue with the old certificates after a reload.
     pub reload_delay: Duration,
     /// Timeout for opening a connection, including the TLS handshake. The look-up of a name gets as long.
+    /// After a slow attempt, the TLS handshake gets extra time.
     pub connect_timeout: Duration,
     /// Timeout for the answer of a peer to a handshake.
     pub handshake_timeout: Duration,

@@ -6,7 +6,7 @@ use std::io;
 use std::iter::successors;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::Uri;
 use futures_util::TryFutureExt as _;
@@ -25,7 +25,7 @@ use super::config::TransportConfig;
 use super::handshake::{self, status_text};
 use super::keys::{Challenge, Purpose, signer};
 use super::logging::{error_text, one_line};
-use super::shared::Shared;
+use super::shared::{Shared, lock};
 use crate::names;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
@@ -70,13 +70,15 @@ pub(super) async fn connect(
     url: &str,
     report: bool,
 ) -> Result<MemberConnection, String> {
+    let (started, extra) = (Instant::now(), lock(&shared.extra_time).for_peer(to));
     let attempt = async {
-        let channel = dial(url, &shared.config).await.map_err(|DialError { reason, is_refused }| {
-            if is_refused {
-                shared.inbox.port_closed(to);
-            }
-            reason
-        })?;
+        let channel =
+            dial(url, &shared.config, extra).await.map_err(|DialError { reason, is_refused }| {
+                if is_refused {
+                    shared.inbox.port_closed(to);
+                }
+                reason
+            })?;
         let challenge: Challenge = rand::random();
         let question = IdentifyRequest {
             asker: shared.identity.member_id,
@@ -93,7 +95,10 @@ pub(super) async fn connect(
         let handshake = handshake::write(&shared.identity, to, &identity.connection);
         Ok(MemberConnection { channel, url: url.to_owned(), incarnation, identity, handshake })
     };
-    let result = timeout(shared.config.handshake_timeout, attempt).await;
+    let result = timeout(shared.config.handshake_timeout + extra, attempt).await;
+    if shared.config.tls.is_some() || shared.config.secret.is_some() {
+        lock(&shared.extra_time).record(to, started.elapsed(), matches!(result, Ok(Ok(_))));
+    }
     result
         .unwrap_or_else(|_| Err("the member does not answer".to_owned()))
         .map_err(|reason| format!("{url}: {reason}"))
@@ -177,7 +182,10 @@ impl From<String> for DialError {
 }
 
 /// Connects to `http://host:port`, `https://host:port` or a Unix socket. Resolves the host name each time.
-pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel, DialError> {
+///
+/// Only the TLS handshake gets the `extra` time. A busy host accepts a TCP connection at once, and
+/// a longer wait for one would delay the reconnection after a partition.
+pub(super) async fn dial(url: &str, config: &TransportConfig, extra: Duration) -> Result<Channel, DialError> {
     let (path, target) = HttpUrl::socket_of(url).unzip();
     let target = target.map_or_else(|| url.to_owned(), String::from);
     let endpoint = Endpoint::from_shared(target).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
@@ -199,9 +207,9 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
                 .await
         }
         (Some("http" | "https"), Some(tls)) => {
-            let tls = tls.clone();
-            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url, place.clone()));
-            endpoint.connect_with_connector(connector).await
+            let (tls, limit) = (tls.clone(), config.connect_timeout);
+            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url, place.clone(), limit));
+            endpoint.connect_timeout(limit + extra).connect_with_connector(connector).await
         }
         (Some("https"), None) => return Err("this member has no -peer-cert-file".to_owned().into()),
         _ => return Err(format!("{url:?} is neither an http:// nor an https:// URL").into()),
@@ -244,8 +252,13 @@ impl Place {
     }
 }
 
-async fn connect_with_tls(tls: Arc<TlsPort>, url: Uri, place: Place) -> io::Result<TokioIo<SecureStream>> {
-    let socket = place.open(url.clone()).await?;
+async fn connect_with_tls(
+    tls: Arc<TlsPort>,
+    url: Uri,
+    place: Place,
+    tcp_timeout: Duration,
+) -> io::Result<TokioIo<SecureStream>> {
+    let socket = timeout(tcp_timeout, place.open(url.clone())).await??;
     tls.connect(host(&url).unwrap_or_default(), socket).await.map(TokioIo::new)
 }
 

@@ -90,6 +90,7 @@ mod config;
 mod connections;
 mod demand;
 mod dial;
+mod extra_time;
 mod handshake;
 mod inbound;
 mod inbox;

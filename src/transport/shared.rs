@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::config::TransportConfig;
+use super::extra_time::ExtraTime;
 use super::inbox::{Inbox, PeerIdentity};
 use crate::limits::LogLimit;
 
@@ -13,12 +14,20 @@ pub(super) struct Shared {
     pub(super) config: TransportConfig,
     /// For warnings about peers that know this member by a retired incarnation.
     pub(super) left_out_log: LogLimit,
+    pub(super) extra_time: Mutex<ExtraTime>,
     started: Instant,
 }
 
 impl Shared {
     pub(super) fn new(identity: PeerIdentity, inbox: Arc<dyn Inbox>, config: TransportConfig) -> Self {
-        Self { identity, inbox, config, left_out_log: LogLimit::new(1), started: Instant::now() }
+        Self {
+            identity,
+            inbox,
+            config,
+            left_out_log: LogLimit::new(1),
+            extra_time: Mutex::default(),
+            started: Instant::now(),
+        }
     }
 
     /// Nanoseconds since the transport started, at least 1.

@@ -64,7 +64,7 @@ async fn a_member_with_a_recorded_key_can_move() {
 }
 
 /// Forwards connections to another address. Returns its own URL.
-async fn forward(to: SocketAddr, delay: Duration) -> String {
+pub(super) async fn forward(to: SocketAddr, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {

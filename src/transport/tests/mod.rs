@@ -294,7 +294,7 @@ async fn connect(a: &mut Member, b: &mut Member) {
 }
 
 async fn client(to: &Member) -> PeerClient<tonic::transport::Channel> {
-    PeerClient::new(dial::dial(&to.url(), &long_timeouts()).await.unwrap())
+    PeerClient::new(dial::dial(&to.url(), &long_timeouts(), Duration::ZERO).await.unwrap())
 }
 
 /// The identity of a new process of a member. Its key depends on the member id only.

@@ -70,6 +70,20 @@ async fn a_certificate_is_only_valid_for_its_member() {
     b.assert_no_events();
 }
 
+#[tokio::test]
+async fn a_member_connects_although_each_handshake_exceeds_the_timeout() {
+    let temp = tempfile::tempdir().unwrap();
+    Authority::new(temp.path(), "ca").issue("both", 1, &["127.0.0.1"]);
+    let connect_timeout = Duration::from_millis(100);
+    let config = TransportConfig { connect_timeout, ..long_timeouts() };
+    let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "both", config).await;
+    let b = start(0xb, "127.0.0.1:0", temp.path(), "both").await;
+    let slow_url = callers::forward(b.address, connect_timeout * 4).await.replace("http:", "https:");
+    b.set_peers(&[(0xa, &a)]);
+    a.transport.set_peers(BTreeMap::from([(0xb, vec![slow_url])]));
+    a.expect(Event::Connected(0xb)).await;
+}
+
 /// Sends messages while the connection is replaced `count` times, and checks that none is lost.
 async fn expect_renewals(a: &mut Member, b: &mut Member, count: usize) {
     let (mut sent, mut renewals) = (0, 0);
