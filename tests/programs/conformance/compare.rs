@@ -6,13 +6,23 @@
 use crate::support::http::{Request, Response};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// Largest difference between two times, in seconds.
 const CLOCK_TOLERANCE: f64 = 1.2;
 
 /// Describes the first difference in one line.
 pub(crate) fn difference(request: &Request, theirs: &Response, ours: &Response) -> Option<String> {
+    difference_with_delay(request, theirs, ours, Duration::ZERO)
+}
+
+/// Like [`difference`], if one of the servers may have been late by up to `delay`.
+pub(crate) fn difference_with_delay(
+    request: &Request,
+    theirs: &Response,
+    ours: &Response,
+    delay: Duration,
+) -> Option<String> {
     if theirs.status == 0 {
         return Some("no response to compare with".to_owned());
     }
@@ -26,7 +36,8 @@ pub(crate) fn difference(request: &Request, theirs: &Response, ours: &Response) 
     if theirs.complete != ours.complete {
         return Some(format!("complete: {} from etcd, {} from Quorate", theirs.complete, ours.complete));
     }
-    bodies(&theirs.body, &ours.body, !request.has_flag("sorted"))
+    let tolerance = CLOCK_TOLERANCE + delay.as_secs_f64();
+    bodies_within(&theirs.body, &ours.body, !request.has_flag("sorted"), tolerance)
 }
 
 /// The compared headers, sorted. `*` replaces values that always differ.
@@ -50,6 +61,10 @@ pub(crate) fn headers(response: &Response) -> Vec<(&str, &str)> {
 /// Without `sorted=true`, etcd lists the nodes of a directory in random order; `in_any_order`
 /// ignores the order.
 pub(crate) fn bodies(theirs: &[u8], ours: &[u8], in_any_order: bool) -> Option<String> {
+    bodies_within(theirs, ours, in_any_order, CLOCK_TOLERANCE)
+}
+
+fn bodies_within(theirs: &[u8], ours: &[u8], in_any_order: bool, tolerance: f64) -> Option<String> {
     if theirs == ours {
         return None;
     }
@@ -64,7 +79,7 @@ pub(crate) fn bodies(theirs: &[u8], ours: &[u8], in_any_order: bool) -> Option<S
         return Some("the bodies differ".to_owned());
     }
     for (field, times) in &their_times {
-        let close = our_times.get(field).is_some_and(|ours| are_close(times, ours));
+        let close = our_times.get(field).is_some_and(|ours| are_close(times, ours, tolerance));
         if !close {
             return Some(format!("{field}: {times:?} from etcd, {:?} from Quorate", our_times.get(field)));
         }
@@ -72,14 +87,14 @@ pub(crate) fn bodies(theirs: &[u8], ours: &[u8], in_any_order: bool) -> Option<S
     None
 }
 
-fn are_close(theirs: &[f64], ours: &[f64]) -> bool {
+fn are_close(theirs: &[f64], ours: &[f64], tolerance: f64) -> bool {
     let sorted = |times: &[f64]| {
         let mut times = times.to_vec();
         times.sort_unstable_by(f64::total_cmp);
         times
     };
     let (theirs, ours) = (sorted(theirs), sorted(ours));
-    theirs.len() == ours.len() && theirs.iter().zip(&ours).all(|(a, b)| (a - b).abs() <= CLOCK_TOLERANCE)
+    theirs.len() == ours.len() && theirs.iter().zip(&ours).all(|(a, b)| (a - b).abs() <= tolerance)
 }
 
 /// Removes the times from a body. Returns the rest, and the times in seconds by field.
@@ -127,6 +142,15 @@ pub(crate) fn relative(body: &[u8]) -> Vec<u8> {
         let relative = seconds(instant).map_or(instant.to_owned(), |at| format!("{:+.2}", at - now));
         text.extend([FIELD, &relative, "\"", rest]);
     }
+    text.into_bytes()
+}
+
+/// Removes the negative TTLs, which an event only has if its key expired at least a second late.
+pub(crate) fn without_negative_ttls(body: &[u8]) -> Vec<u8> {
+    let body = String::from_utf8_lossy(body);
+    let mut parts = body.split(",\"ttl\":-");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    text.extend(parts.map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit())));
     text.into_bytes()
 }
 

@@ -84,6 +84,12 @@ fn scripts_get_the_recorded_responses() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_keys_expire_at_the_recorded_times() {
+    assert_no_differences("the recorded ones", script::compare_timed());
+}
+
+#[test]
 #[ignore = "needs etcd 3.4"]
 fn scripts_get_the_responses_of_a_real_etcd() {
     assert_no_differences("those of a real etcd", script::compare_live());

@@ -6,13 +6,12 @@ use crate::conformance::generate::{Generator, Step};
 use crate::conformance::servers::{advance, start};
 use crate::support::http::{Connection, Request, Response};
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// One server may send an event this much later than the other.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of long polls at the same time.
 const WAITS_MAX: usize = 8;
 /// A long poll ends after this many further requests.
@@ -94,6 +93,7 @@ struct Wait {
 
 /// Sends the requests of one seed.
 pub(crate) struct Run {
+    seed: u64,
     pair: Pair,
     generator: Generator,
     waits: Vec<Wait>,
@@ -127,7 +127,7 @@ impl Run {
     pub(crate) fn new(seed: u64) -> Self {
         let mut pair = Pair::start();
         let generator = Generator::new(seed, pair.align());
-        Self { pair, generator, waits: Vec::new(), step: 0, tally: Tally::default() }
+        Self { seed, pair, generator, waits: Vec::new(), step: 0, tally: Tally::default() }
     }
 
     /// Sends this many requests.
@@ -189,7 +189,7 @@ impl Run {
     /// Compares what the long polls have received. Waits up to `timeout` for each.
     fn check_waits(&mut self, timeout: Duration) {
         for mut wait in std::mem::take(&mut self.waits) {
-            let (theirs, ours) = wait.received(timeout, &mut self.pair);
+            let (theirs, ours) = wait.received(timeout, &mut self.pair, self.seed);
             let same = self.compare(&wait.request, &theirs, &ours);
             self.tally.waits_completed += usize::from(same && theirs.complete);
             if same && !theirs.complete && self.step < wait.since + WAIT_STEPS {
@@ -201,22 +201,15 @@ impl Run {
 
 impl Wait {
     /// What both connections have received. If it differs, waits for the slower server.
-    fn received(&mut self, timeout: Duration, pair: &mut Pair) -> (Response, Response) {
-        let mut receive = |timeout| {
-            let (theirs, ours) =
-                (self.to_etcd.response_within(timeout), self.to_quorate.response_within(timeout));
-            (or_error(theirs, &mut pair.etcd), or_error(ours, &mut pair.quorate))
-        };
-        let mut received = receive(timeout);
-        let started = Instant::now();
-        let is_settled = |theirs: &Response, ours: &Response| {
-            compare::difference(&self.request, theirs, ours).is_none()
-                || differences::explain(&self.request, theirs, ours).is_some()
-        };
-        while !is_settled(&received.0, &received.1) && started.elapsed() < EVENT_TIMEOUT {
-            received = receive(Duration::from_millis(10));
-        }
-        received
+    fn received(&mut self, timeout: Duration, pair: &mut Pair, seed: u64) -> (Response, Response) {
+        wait_until(&format!("the same events with seed {seed}"), || {
+            let theirs = or_error(self.to_etcd.response_within(timeout), &mut pair.etcd);
+            let ours = or_error(self.to_quorate.response_within(timeout), &mut pair.quorate);
+            let is_settled = (theirs.complete && ours.complete)
+                || compare::difference(&self.request, &theirs, &ours).is_none()
+                || differences::explain(&self.request, &theirs, &ours).is_some();
+            if is_settled { Ok((theirs, ours)) } else { Err(pair.show(&self.request, &theirs, &ours)) }
+        })
     }
 }
 

@@ -6,29 +6,35 @@
 //! PUT /v2/keys/a value=1 @ HTTP/1.0 @ Content-Type: text/plain      with a version and headers
 //! wait w GET /v2/keys/a?wait=true      a long poll with the name `w`; its response head
 //! received w                           everything that `w` has received
+//! finished w                           the same, after `w` has ended
 //! repeat 9 PUT /v2/keys/a value=1      sends a request 9 times; the last response
 //! sleep 1500                           sleeps for 1500 milliseconds
 //! ```
 //!
 //! `\xNN` is a byte. Each script runs on a new server whose index is [`FIRST_INDEX`], so that
 //! scripts can contain indexes.
+//!
+//! Only [`TIMED_SCRIPT`] may depend on the speed of the machine. In the others, `finished` waits for
+//! the end of a short TTL before the next request.
 
 use crate::conformance::compare;
 use crate::conformance::differences;
 use crate::conformance::servers::{advance, start};
-use crate::support::http::{Request, Response};
-use crate::support::single::Product;
+use crate::support::http::{Connection, Request, Response};
+use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG, wait_until};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const FIRST_INDEX: u64 = 10;
-/// Number of attempts until a script gets the same responses.
-const ATTEMPTS: usize = 3;
+const TIMED_SCRIPT: &str = "timed.txt";
 /// How long `received` waits until the long poll is complete.
 const RECEIVED_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long `received` looks for surplus events if the expected ones are known.
+const SURPLUS_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Abbreviations in the files with responses. The longest come first.
 const ABBREVIATIONS: [(&str, &str); 3] = [
@@ -44,9 +50,6 @@ const ABBREVIATIONS: [(&str, &str); 3] = [
 /// A line of a script, and the response.
 type Exchange = (String, Response);
 
-/// Descriptions of the differences between two runs of a script, by the number of the exchange.
-type Differences = BTreeMap<usize, String>;
-
 fn scripts() -> Vec<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs/conformance/scripts");
     let files = fs::read_dir(dir).expect("scripts").map(|file| file.expect("a file").path());
@@ -56,21 +59,34 @@ fn scripts() -> Vec<PathBuf> {
     scripts
 }
 
-/// Runs a script on a new server.
-fn play(product: Product, script: &Path) -> Vec<Exchange> {
-    let mut server = start(product);
-    let mut connection = server.connect();
-    advance(&mut connection, FIRST_INDEX);
-    let mut waits = BTreeMap::new();
-    let mut exchanges = Vec::new();
+/// The lines of a script, without comments.
+fn read_lines(script: &Path) -> Vec<String> {
     let text = fs::read_to_string(script).expect("a script");
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(str::to_owned).collect()
+}
+
+/// A new server, and the connections of one script.
+struct Player {
+    server: Single,
+    connection: Connection,
+    waits: BTreeMap<String, Connection>,
+    received_timeout: Duration,
+}
+
+impl Player {
+    fn start(product: Product, received_timeout: Duration) -> Self {
+        let server = start(product);
+        let mut connection = server.connect();
+        advance(&mut connection, FIRST_INDEX);
+        Self { server, connection, waits: BTreeMap::new(), received_timeout }
+    }
+
+    /// Executes a line that has a response.
+    fn execute(&mut self, line: &str) -> Response {
+        let Self { server, connection, waits, received_timeout } = self;
         let words: Vec<&str> = line.splitn(3, ' ').collect();
         let response = match words[..] {
-            ["sleep", millis] => {
-                std::thread::sleep(Duration::from_millis(millis.parse().expect("milliseconds")));
-                continue;
-            }
             ["wait", name, line] => {
                 let mut wait = server.connect();
                 wait.send(&parse_request(line)).expect("it is sent");
@@ -78,8 +94,9 @@ fn play(product: Product, script: &Path) -> Vec<Exchange> {
                 waits.insert(name.to_owned(), wait);
                 head.map(|head| Response { body: Vec::new(), complete: true, ..head })
             }
-            ["received", name] => {
-                waits.get_mut(name).expect("a long poll with this name").response_within(RECEIVED_TIMEOUT)
+            [verb @ ("received" | "finished"), name] => {
+                let timeout = if verb == "finished" { HANG } else { *received_timeout };
+                waits.get_mut(name).expect("a long poll with this name").response_within(timeout)
             }
             ["repeat", count, line] => {
                 let request = parse_request(line);
@@ -88,17 +105,28 @@ fn play(product: Product, script: &Path) -> Vec<Exchange> {
                 }
                 connection.request(&request)
             }
-            _ => {
-                let request = parse_request(line);
-                connection.request(&request)
-            }
+            _ => connection.request(&parse_request(line)),
         };
         let response = response.unwrap_or_else(|error| {
             assert!(server.process.is_running(), "{line}: the server ended: {}", server.process.log_tail());
             Response { body: error.to_string().into_bytes(), complete: true, ..Response::default() }
         });
-        let body = compare::relative(&response.body);
-        exchanges.push((line.to_owned(), Response { body, ..response }));
+        let body = compare::without_negative_ttls(&compare::relative(&response.body));
+        Response { body, ..response }
+    }
+}
+
+/// Runs a script on a new server.
+fn play(product: Product, script: &Path) -> Vec<Exchange> {
+    let mut player = Player::start(product, RECEIVED_TIMEOUT);
+    let mut exchanges = Vec::new();
+    for line in read_lines(script) {
+        if let Some(millis) = line.strip_prefix("sleep ") {
+            std::thread::sleep(Duration::from_millis(millis.parse().expect("milliseconds")));
+        } else {
+            let response = player.execute(&line);
+            exchanges.push((line, response));
+        }
     }
     exchanges
 }
@@ -149,76 +177,100 @@ pub(crate) fn record() {
     });
 }
 
-/// Runs all scripts on a real etcd and on Quorate. Returns the number of responses and the
-/// differences.
-pub(crate) fn compare_live() -> (usize, Vec<String>) {
-    compare_all(|script| play(Product::Etcd, script))
+/// Reads the recorded responses to a script.
+fn recorded(script: &Path) -> Vec<Exchange> {
+    let path = script.with_extension("answers");
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let exchanges = parse(&text);
+    let lines = read_lines(script);
+    let requests = lines.iter().filter(|line| !line.starts_with("sleep "));
+    assert!(
+        requests.eq(exchanges.iter().map(|(line, _)| line)),
+        "{} has changed: record the responses again, see tests/README.md",
+        script.display()
+    );
+    exchanges
 }
 
-/// Runs all scripts on Quorate, and compares with the recorded responses.
-pub(crate) fn compare_recorded() -> (usize, Vec<String>) {
+/// Runs the scripts on a real etcd and on Quorate. Returns the number of responses and the
+/// differences.
+pub(crate) fn compare_live() -> (usize, Vec<String>) {
     compare_all(|script| {
-        let path = script.with_extension("answers");
-        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        parse(&text)
+        let started = Instant::now();
+        (play(Product::Etcd, script), started.elapsed())
     })
 }
 
-/// Runs all scripts at the same time, because they mostly sleep.
-fn compare_all(theirs: impl Fn(&Path) -> Vec<Exchange> + Sync) -> (usize, Vec<String>) {
+/// Runs the scripts on Quorate, and compares with the recorded responses.
+pub(crate) fn compare_recorded() -> (usize, Vec<String>) {
+    compare_all(|script| (recorded(script), Duration::ZERO))
+}
+
+/// The same for [`TIMED_SCRIPT`], without any allowance for delays.
+pub(crate) fn compare_timed() -> (usize, Vec<String>) {
+    let script = scripts().into_iter().find(|path| path.ends_with(TIMED_SCRIPT)).expect("the script");
+    let (theirs, ours) = (recorded(&script), play(Product::Quorate, &script));
+    let mut waits = BTreeMap::new();
+    let differences = theirs.iter().zip(&ours).filter_map(|(theirs, (line, ours))| {
+        unintended_difference(&request_of(line, &mut waits), theirs, ours, Duration::ZERO)
+    });
+    (ours.len(), differences.collect())
+}
+
+/// Runs all scripts but the timed one at the same time, because they mostly wait.
+///
+/// `theirs` returns the responses of etcd, and an upper bound of their delay.
+fn compare_all(theirs: impl Fn(&Path) -> (Vec<Exchange>, Duration) + Sync) -> (usize, Vec<String>) {
     let theirs = &theirs;
     std::thread::scope(|scope| {
         let compare = |script: PathBuf| {
             scope.spawn(move || {
-                let (count, mut differences) = compare_once(&script, theirs);
-                // A delay changes times, and which keys have expired, but not at the same line
-                // each time.
-                for _ in 1..ATTEMPTS {
-                    if !differences.is_empty() {
-                        let again = compare_once(&script, theirs).1;
-                        differences.retain(|line, _| again.contains_key(line));
-                    }
-                }
-                (count, differences.into_values())
+                let (expected, delay) = theirs(&script);
+                (expected.len(), replay(&script, &expected, delay))
             })
         };
-        let scripts: Vec<_> = scripts().into_iter().map(compare).collect();
+        let scripts = scripts().into_iter().filter(|path| !path.ends_with(TIMED_SCRIPT));
+        let scripts: Vec<_> = scripts.map(compare).collect();
         let compared: Vec<_> = scripts.into_iter().map(|script| script.join().expect("a script")).collect();
         let count = compared.iter().map(|(count, _)| count).sum();
         (count, compared.into_iter().flat_map(|(_, differences)| differences).collect())
     })
 }
 
-/// Runs a script once. Returns the number of responses and the differences.
-fn compare_once(script: &Path, theirs: impl Fn(&Path) -> Vec<Exchange> + Sync) -> (usize, Differences) {
-    let (theirs, ours) = std::thread::scope(|scope| {
-        let theirs = scope.spawn(|| theirs(script));
-        let ours = play(Product::Quorate, script);
-        (theirs.join().expect("the script runs"), ours)
-    });
-    (ours.len(), find_differences(script, &theirs, &ours))
-}
-
-/// Returns the unintended differences.
-fn find_differences(script: &Path, theirs: &[Exchange], ours: &[Exchange]) -> Differences {
-    let lines = |exchanges: &[Exchange]| exchanges.iter().map(|(line, _)| line.clone()).collect::<Vec<_>>();
+/// Sends the requests that etcd has answered to Quorate. Returns the unintended differences.
+fn replay(script: &Path, expected: &[Exchange], their_delay: Duration) -> Vec<String> {
     let name = script.file_name().unwrap_or_default().display();
-    assert_eq!(
-        lines(theirs),
-        lines(ours),
-        "{name} has changed: record the responses again, see tests/README.md"
-    );
-    let mut waits = BTreeMap::new();
-    let mut differences = Differences::new();
-    for (number, ((line, theirs), (_, ours))) in theirs.iter().zip(ours).enumerate() {
+    let mut player = Player::start(Product::Quorate, SURPLUS_TIMEOUT);
+    let (mut waits, mut differences) = (BTreeMap::new(), Vec::new());
+    let started = Instant::now();
+    for theirs in expected {
+        let line = &theirs.0;
         let request = request_of(line, &mut waits);
-        let Some(what) = compare::difference(&request, theirs, ours) else { continue };
-        if differences::explain(&request, theirs, ours).is_none() {
-            let both = format(&[(line.clone(), theirs.clone()), ("Quorate:".to_owned(), ours.clone())]);
-            differences.insert(number, format!("{name}: {line}: {what}\n{both}"));
-        }
+        let difference = wait_until(&format!("the events of {name}"), || {
+            let ours = player.execute(line);
+            // No key has aged by more than the time that the script has taken so far.
+            match unintended_difference(&request, theirs, &ours, their_delay + started.elapsed()) {
+                // Only an open long poll is incomplete. Another look at it sends no request.
+                Some(what) if !ours.complete && differences.is_empty() => Err(what),
+                settled => Ok(settled),
+            }
+        });
+        differences.extend(difference.map(|what| format!("{name}: {what}")));
     }
     differences
+}
+
+fn unintended_difference(
+    request: &Request,
+    (line, theirs): &Exchange,
+    ours: &Response,
+    delay: Duration,
+) -> Option<String> {
+    let what = compare::difference_with_delay(request, theirs, ours, delay)?;
+    differences::explain(request, theirs, ours).is_none().then(|| {
+        let both = format(&[(line.clone(), theirs.clone()), ("Quorate:".to_owned(), ours.clone())]);
+        format!("{line}: {what}\n{both}")
+    })
 }
 
 /// The request that belongs to the response to a line.
@@ -229,7 +281,7 @@ fn request_of(line: &str, waits: &mut BTreeMap<String, Request>) -> Request {
             waits.insert(name.to_owned(), parse_request(line));
             parse_request(line)
         }
-        ["received", name] => waits[name].clone(),
+        ["received" | "finished", name] => waits[name].clone(),
         ["repeat", _, line] => parse_request(line),
         _ => parse_request(line),
     }
