@@ -3,17 +3,21 @@
 
 use crate::support::http::{Request, Response};
 use crate::support::member::{Member, QUORATE, initial_cluster, new_members, start_all};
+use crate::support::wait::wait_until;
 use rustix::process::Signal;
 use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Limits every wait for something that must happen.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The default election timeout of the members.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For members that must notice a lost quorum, and for measurements.
+const DEFAULT_TIMEOUTS: &[&str] = &["--election-timeout=1000"];
+
+/// With [`DEFAULT_TIMEOUTS`], a request fails after this time without a quorum.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// `/health` never waits for anything.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(100);
@@ -25,21 +29,21 @@ fn put(member: &Member, key: &str) -> Response {
     member.connect().put(&format!("/v2/keys/{key}"), "value=v").unwrap()
 }
 
-/// Checks that `/health` responds in time. A busy machine may delay some responses, but not all.
 fn is_healthy(member: &Member) -> bool {
-    for _ in 0..5 {
-        let begun = Instant::now();
-        let response = member.connect().get("/health").unwrap();
-        if begun.elapsed() < HEALTH_TIMEOUT {
-            let expected = match response.status {
-                200 => "{\"health\":\"true\"}",
-                _ => "{\"health\":\"false\"}\n",
-            };
-            assert_eq!(response.text(), expected, "status {}", response.status);
-            return response.status == 200;
-        }
-    }
-    panic!("/health of {} takes longer than {HEALTH_TIMEOUT:?}", member.name);
+    let response = member.connect().get("/health").unwrap();
+    let expected = match response.status {
+        200 => "{\"health\":\"true\"}",
+        _ => "{\"health\":\"false\"}\n",
+    };
+    assert_eq!(response.text(), expected, "status {}", response.status);
+    response.status == 200
+}
+
+/// The median response time of `/health`.
+fn health_latency(member: &Member) -> Duration {
+    let mut times = [(); 9].map(|()| measure(|| is_healthy(member)));
+    times.sort_unstable();
+    times[times.len() / 2]
 }
 
 fn wait_until_it_listens(member: &Member) {
@@ -51,34 +55,14 @@ fn wait_until_healthy(member: &Member) {
     member.wait_until("health", || is_healthy(member));
 }
 
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) -> Duration {
+fn measure<T>(work: impl FnOnce() -> T) -> Duration {
     let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < TIMEOUT, "there is not {what} after {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    work();
     begun.elapsed()
 }
 
-/// Checks that something takes less than `limit`. A busy machine may delay two of three attempts.
-fn assert_takes_less(limit: Duration, mut attempt: impl FnMut() -> Duration) {
-    let mut taken = Vec::new();
-    for _ in 0..3 {
-        taken.push(attempt());
-        if taken.last() < Some(&limit) {
-            return;
-        }
-    }
-    panic!("it took {taken:?}, and not less than {limit:?}");
-}
-
 fn find_leader(members: &[Member]) -> &Member {
-    let mut leader = None;
-    wait_for("a leader", || {
-        leader = members.iter().find(|member| member.is_leader());
-        leader.is_some()
-    });
-    leader.unwrap()
+    wait_until("a leader", || members.iter().find(|member| member.is_leader()))
 }
 
 /// Creates three members of a new cluster without starting them.
@@ -88,15 +72,15 @@ fn three(dir: &Path) -> (Vec<Member>, String) {
     (members, initial)
 }
 
-fn start_three(dir: &Path) -> Vec<Member> {
+fn start_three(dir: &Path, flags: &[&str]) -> Vec<Member> {
     let mut members = new_members(QUORATE, dir, 3);
-    start_all(&mut members, &[]);
+    start_all(&mut members, flags);
     members.iter().for_each(wait_until_healthy);
     members
 }
 
 /// Removes a dead member with the help of another one, and starts a new one in its place.
-fn replace(dir: &Path, members: &mut [Member], at: usize, new_name: &str) {
+fn replace(dir: &Path, members: &mut [Member], at: usize, new_name: &str, flags: &[&str]) {
     let helper = &members[(at + 1) % members.len()];
     let listed = helper.connect().get("/v2/members").unwrap().json();
     let dead = listed["members"].as_array().unwrap().iter().find(|entry| entry["name"] == *members[at].name);
@@ -107,33 +91,46 @@ fn replace(dir: &Path, members: &mut [Member], at: usize, new_name: &str) {
     assert_eq!(added.status, 201, "{}", added.text());
     members[at] = new;
     let initial = initial_cluster(members);
-    members[at].start(&initial, JOIN);
+    members[at].start(&initial, &[JOIN, flags].concat());
 }
 
 /// Each step follows the health of the new member only, as scripts for rolling replacements do.
-#[test]
-fn all_members_are_replaced_one_after_the_other() {
-    const ROUNDS: usize = 3;
+/// Returns the longest time that a write took after a member was killed.
+fn replace_all(rounds: usize, flags: &[&str]) -> Duration {
     let dir = TempDir::new().unwrap();
-    let mut members = start_three(dir.path());
+    let mut members = start_three(dir.path(), flags);
     // The new members have something to copy.
     for number in 0..50 {
         let value = "x".repeat(20_000);
         let put = members[0].connect().put(&format!("/v2/keys/old/{number}"), &format!("value={value}"));
         assert!(put.unwrap().is_written());
     }
-    for number in 0..ROUNDS * 3 {
+    let mut longest = Duration::ZERO;
+    for number in 0..rounds * 3 {
         let at = number % 3;
         members[at].process.kill();
         let begun = Instant::now();
         let written = put(&members[(at + 1) % 3], "during");
         assert!(written.is_written(), "no quorum after stop {number}: {}", written.text());
-        assert!(begun.elapsed() < 5 * ELECTION_TIMEOUT, "a write took {:?}", begun.elapsed());
-        replace(dir.path(), &mut members, at, &format!("n{number}"));
+        longest = longest.max(begun.elapsed());
+        replace(dir.path(), &mut members, at, &format!("n{number}"), flags);
         wait_until_healthy(&members[at]);
     }
     let old = members[0].connect().get("/v2/keys/old").unwrap().json();
     assert_eq!(old["node"]["nodes"].as_array().unwrap().len(), 50);
+    longest
+}
+
+#[test]
+fn all_members_are_replaced_one_after_the_other() {
+    replace_all(3, &[]);
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_a_replacement_delays_writes_only_briefly() {
+    let longest = replace_all(1, DEFAULT_TIMEOUTS);
+    assert!(longest < 5 * ELECTION_TIMEOUT, "a write took {longest:?}");
 }
 
 /// Clients such as etcdctl first ask for the client URLs of all members, and fail if there are none.
@@ -170,84 +167,124 @@ fn a_new_member_serves_clients_when_its_client_urls_are_known() {
     }
     members[0].process.start().unwrap();
     wait_until_it_listens(&members[0]);
-    let begun = Instant::now();
+    // A request that the member holds would end with an error.
     let read = members[0].connect().get("/v2/keys/k?quorum=false").unwrap();
     assert_eq!((read.status, &read.json()["node"]["value"]), (200, &"v".into()));
-    assert!(begun.elapsed() < 5 * ELECTION_TIMEOUT, "the read took {:?}", begun.elapsed());
     assert!(!is_healthy(&members[0]));
+}
+
+/// Freezes the followers until the leader is unhealthy. Returns how long that took, and the leader's
+/// [`health_latency`] without a quorum.
+fn isolate_leader(members: &[Member]) -> (Duration, Duration) {
+    let leader = find_leader(members);
+    let signal_followers = |signal| {
+        let followers = members.iter().filter(|member| member.name != leader.name);
+        followers.for_each(|follower| follower.process.signal(signal));
+    };
+    // The connections stay open, as after a failure of the network.
+    signal_followers(Signal::STOP);
+    let noticed = measure(|| wait_until("an unhealthy leader", || !is_healthy(leader)));
+    let latency = health_latency(leader);
+    signal_followers(Signal::CONT);
+    members.iter().for_each(wait_until_healthy);
+    (noticed, latency)
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_health_responds_at_once_and_soon_shows_a_lost_quorum() {
+    let dir = TempDir::new().unwrap();
+    let members = start_three(dir.path(), DEFAULT_TIMEOUTS);
+    let (noticed, without_quorum) = isolate_leader(&members);
+    assert!(noticed < 2 * ELECTION_TIMEOUT + HEALTH_TIMEOUT, "{noticed:?}");
+
+    let other_dir = TempDir::new().unwrap();
+    let joining = start_joining_alone(other_dir.path());
+    let latencies = [health_latency(&members[0]), without_quorum, health_latency(&joining)];
+    assert!(latencies.iter().all(|latency| *latency < HEALTH_TIMEOUT), "{latencies:?}");
 }
 
 #[test]
 fn a_member_without_a_quorum_is_not_healthy() {
     let dir = TempDir::new().unwrap();
-    let members = start_three(dir.path());
-    assert_takes_less(2 * ELECTION_TIMEOUT + HEALTH_TIMEOUT, || {
-        let leader = find_leader(&members);
-        let signal_followers = |signal| {
-            let followers = members.iter().filter(|member| member.name != leader.name);
-            followers.for_each(|follower| follower.process.signal(signal));
-        };
-        // The connections stay open, as after a failure of the network.
-        signal_followers(Signal::STOP);
-        let noticed = wait_for("an unhealthy leader", || !is_healthy(leader));
-        signal_followers(Signal::CONT);
-        members.iter().for_each(wait_until_healthy);
-        noticed
-    });
+    let members = start_three(dir.path(), DEFAULT_TIMEOUTS);
+    isolate_leader(&members);
 
     let leader = find_leader(&members);
     leader.process.signal(Signal::STOP);
     let followers = || members.iter().filter(|member| member.name != leader.name);
-    wait_for("another leader", || followers().any(Member::is_leader));
+    wait_until("another leader", || followers().any(Member::is_leader));
     followers().for_each(wait_until_healthy);
 }
 
-/// The rule for restarts: stop a member only if its `/ok-to-stop` returns 200.
-#[test]
-fn one_of_three_members_can_be_stopped_but_not_two() {
+/// Kills and restarts a member. Returns how long `/ok-to-stop` of the others took to show the loss.
+fn stop_one_of_three() -> Duration {
     let dir = TempDir::new().unwrap();
-    let mut members = start_three(dir.path());
+    let mut members = start_three(dir.path(), DEFAULT_TIMEOUTS);
     let can_stop = |member: &Member| {
         let response = member.connect().get("/ok-to-stop").unwrap();
         assert_eq!(response.text().contains("[+]quorum ok"), response.status == 200, "{}", response.text());
         response.status == 200
     };
     for member in &members {
-        wait_for("a member that can be stopped", || can_stop(member));
+        wait_until("a member that can be stopped", || can_stop(member));
     }
-    assert_takes_less(ELECTION_TIMEOUT, || {
-        members[1].process.kill();
-        let needed = || !can_stop(&members[0]) && !can_stop(&members[2]);
-        let noticed = wait_for("members that are needed", needed);
-        members[1].process.start().unwrap();
-        wait_until_healthy(&members[1]);
-        for member in &members {
-            wait_for("a member that can be stopped again", || can_stop(member));
-        }
-        noticed
-    });
+    members[1].process.kill();
+    let needed = || !can_stop(&members[0]) && !can_stop(&members[2]);
+    let noticed = measure(|| wait_until("members that are needed", needed));
+    members[1].process.start().unwrap();
+    wait_until_healthy(&members[1]);
+    for member in &members {
+        wait_until("a member that can be stopped again", || can_stop(member));
+    }
+    noticed
 }
 
-/// Services must be found even if most members are down.
+/// The rule for restarts: stop a member only if its `/ok-to-stop` returns 200.
 #[test]
-fn reads_return_the_state_of_the_member_if_there_is_no_quorum() {
+fn one_of_three_members_can_be_stopped_but_not_two() {
+    stop_one_of_three();
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_ok_to_stop_shows_a_killed_member_within_an_election_timeout() {
+    let noticed = stop_one_of_three();
+    assert!(noticed < ELECTION_TIMEOUT, "{noticed:?}");
+}
+
+/// Reads from the last running member, before and after its restart. Returns the longest time until
+/// a read succeeded.
+fn read_without_quorum() -> Duration {
     let dir = TempDir::new().unwrap();
-    let mut members = start_three(dir.path());
+    let mut members = start_three(dir.path(), DEFAULT_TIMEOUTS);
     // After a restart, a member does not know yet whether the last entry of its log is committed.
-    assert!(put(&members[0], "service").is_written() && put(&members[0], "next").is_written());
-    wait_for("the key on the last member", || {
+    for key in ["service", "next"] {
+        wait_until("a write", || put(&members[0], key).is_written());
+    }
+    wait_until("the key on the last member", || {
         members[2].connect().get("/v2/keys/next?quorum=false").unwrap().status == 200
     });
     members[0].process.kill();
     members[1].process.kill();
+    let mut longest = Duration::ZERO;
     for restarted in [false, true] {
         if restarted {
             members[2].restart();
             wait_until_it_listens(&members[2]);
         }
-        // A strict read would fail after seven seconds.
-        let read = members[2].connect().get("/v2/keys/service").unwrap();
-        assert_eq!((read.status, &read.json()["node"]["value"]), (200, &"v".into()), "{}", read.text());
+        let begun = Instant::now();
+        let read = wait_until("a read without a quorum", || {
+            let read = members[2].connect().get("/v2/keys/service").unwrap();
+            if read.status == 200 {
+                return Some(read);
+            }
+            // A paused member may reach the request timeout before it has noticed the loss.
+            assert!(begun.elapsed() >= REQUEST_TIMEOUT, "{}", read.text());
+            None
+        });
+        longest = longest.max(begun.elapsed());
+        assert_eq!(read.json()["node"]["value"], "v");
         let age = read.header("x-quorate-stale").expect("a warning that the value may be old");
         match age.parse::<f64>() {
             Ok(seconds) => assert!(!restarted && seconds >= 2.0, "{seconds}"),
@@ -258,36 +295,60 @@ fn reads_return_the_state_of_the_member_if_there_is_no_quorum() {
         assert!(ready.text().contains("[-]leader failed: "), "{}", ready.text());
         assert_eq!(members[2].connect().get("/livez").unwrap().status, 200);
     }
-    let mut strict = members[2].connect();
+    let (mut strict, sent) = (members[2].connect(), Instant::now());
     strict.send(&Request::get("/v2/keys/service?quorum=true")).unwrap();
-    assert!(strict.response_within(Duration::from_secs(2)).is_err(), "there is no quorum");
+    if let Ok(response) = strict.response_within(Duration::from_secs(2)) {
+        assert!(response.status >= 500 && sent.elapsed() >= REQUEST_TIMEOUT, "{}", response.text());
+    }
 
     members[0].process.start().unwrap();
     wait_until_healthy(&members[2]);
     for query in ["", "?quorum=true"] {
-        let read = members[2].connect().get(&format!("/v2/keys/service{query}")).unwrap();
-        assert_eq!((read.status, read.header("x-quorate-stale")), (200, None));
+        wait_until("a read without the warning", || {
+            let read = members[2].connect().get(&format!("/v2/keys/service{query}")).unwrap();
+            read.status == 200 && read.header("x-quorate-stale").is_none()
+        });
     }
+    longest
+}
+
+/// Services must be found even if most members are down.
+#[test]
+fn reads_return_the_state_of_the_member_if_there_is_no_quorum() {
+    read_without_quorum();
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_the_first_read_without_a_quorum_succeeds() {
+    let longest = read_without_quorum();
+    assert!(longest < REQUEST_TIMEOUT, "{longest:?}");
+}
+
+/// Starts a member that wants to join a cluster whose other members are down.
+fn start_joining_alone(dir: &Path) -> Member {
+    let (mut members, initial) = three(dir);
+    members[0].start(&initial, JOIN);
+    wait_until_it_listens(&members[0]);
+    members.remove(0)
 }
 
 #[test]
 fn a_member_that_still_looks_for_the_others_responds() {
     let dir = TempDir::new().unwrap();
-    let (mut members, initial) = three(dir.path());
-    members[0].start(&initial, JOIN);
-    wait_until_it_listens(&members[0]);
+    let mut member = start_joining_alone(dir.path());
     for _ in 0..20 {
-        assert!(!is_healthy(&members[0]));
+        assert!(!is_healthy(&member));
         std::thread::sleep(Duration::from_millis(50));
     }
-    assert!(members[0].process.is_running());
+    assert!(member.process.is_running());
 }
 
-/// A standby never gets a vote, so it does not wait for one.
-#[test]
-fn a_standby_is_healthy_when_it_has_copied_the_data() {
+/// Adds a standby, and then kills and restarts all voters. Returns how long the standby stayed
+/// healthy without them.
+fn add_standby_and_restart_voters(flags: &[&str]) -> Duration {
     let dir = TempDir::new().unwrap();
-    let mut members = start_three(dir.path());
+    let mut members = start_three(dir.path(), flags);
     assert!(put(&members[0], "k").is_written());
     let standby = Member::new(QUORATE, dir.path(), "standby");
     let add =
@@ -295,7 +356,7 @@ fn a_standby_is_healthy_when_it_has_copied_the_data() {
     assert_eq!(members[0].connect().request(&add).unwrap().status, 201);
     members.push(standby);
     let initial = initial_cluster(&members);
-    members[3].start(&initial, JOIN);
+    members[3].start(&initial, &[JOIN, flags].concat());
     wait_until_healthy(&members[3]);
     assert_eq!(members[3].connect().get("/v2/keys/k?quorum=false").unwrap().status, 200);
     let listed = members[0].connect().get("/v2/members").unwrap().json();
@@ -303,15 +364,26 @@ fn a_standby_is_healthy_when_it_has_copied_the_data() {
     assert_eq!(learners.count(), 1);
 
     // It notices the loss of the leader, although it never campaigns.
-    assert_takes_less(2 * ELECTION_TIMEOUT, || {
-        for member in &mut members[..3] {
-            member.process.kill();
-        }
-        let noticed = wait_for("an unhealthy standby", || !is_healthy(&members[3]));
-        for member in &mut members[..3] {
-            member.process.start().unwrap();
-        }
-        members.iter().for_each(wait_until_healthy);
-        noticed
-    });
+    for member in &mut members[..3] {
+        member.process.kill();
+    }
+    let noticed = measure(|| wait_until("an unhealthy standby", || !is_healthy(&members[3])));
+    for member in &mut members[..3] {
+        member.process.start().unwrap();
+    }
+    members.iter().for_each(wait_until_healthy);
+    noticed
+}
+
+/// A standby never gets a vote, so it does not wait for one.
+#[test]
+fn a_standby_is_healthy_when_it_has_copied_the_data() {
+    add_standby_and_restart_voters(&[]);
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_a_standby_soon_notices_the_loss_of_the_leader() {
+    let noticed = add_standby_and_restart_voters(DEFAULT_TIMEOUTS);
+    assert!(noticed < 2 * ELECTION_TIMEOUT, "{noticed:?}");
 }

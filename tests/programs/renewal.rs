@@ -2,17 +2,13 @@
 
 use crate::support::certificates::Authority;
 use crate::support::process::{Process, free_port};
+use crate::support::wait::{HANG, HANG_FLAG, eventually};
 use quorate::Client;
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-
-/// Limits every wait.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 const ANNOUNCERS: [&str; 2] = ["v2 announce /up/v2 a:1 --ttl 3", "ctl announce /up/ctl a:1 --ttl 3"];
 
@@ -49,10 +45,16 @@ impl Site {
             format!("--trusted-ca-file={}", file("ca.crt")),
             format!("--client-crl-file={}", file("ca.crl")),
         ];
+        // A long election timeout would raise the TTLs of leases, and slow down the announcers.
         let mut member = Process::new([QUORATE.to_owned()].into_iter().chain(flags), dir.join("member.log"));
         member.start().unwrap();
-        let plain = Client::builder().follow_members(false).build([plain_url]).unwrap();
-        wait_for("the member starts", &member, async || plain.v3().put("/k", "v").await.is_ok()).await;
+        let plain = Client::builder()
+            .timeout(HANG)
+            .total_timeout(HANG)
+            .follow_members(false)
+            .build([plain_url])
+            .unwrap();
+        wait_with_log("the member starts", &member, async || plain.v3().put("/k", "v").await.is_ok()).await;
 
         let variables = [
             format!("ETCDCTL_ENDPOINTS={secure_url}"),
@@ -61,7 +63,9 @@ impl Site {
             format!("ETCDCTL_KEY={}", file("app.key")),
         ];
         let start = |line: &str| {
-            let words = variables.iter().map(String::as_str).chain([QUORATE]).chain(line.split(' '));
+            let patient =
+                line.replace("v2 watch", &format!("v2 --timeout=0 --total-timeout={HANG_FLAG} watch"));
+            let words = variables.iter().map(String::as_str).chain([QUORATE]).chain(patient.split(' '));
             let mut command = Process::new(["env"].into_iter().chain(words), dir.join(line.replace('/', "")));
             command.start().unwrap();
             command
@@ -81,28 +85,27 @@ impl Site {
     /// Waits until each client has reached the member.
     async fn expect_all_clients(&self, stage: &str) {
         let key = format!("/services/{stage}");
-        wait_for(stage, &self.member, async || self.program.set(&key, "v2").await.is_ok()).await;
-        wait_for(stage, &self.member, async || self.program.v3().put(&key, "v3").await.is_ok()).await;
+        wait_with_log(stage, &self.member, async || self.program.set(&key, "v2").await.is_ok()).await;
+        wait_with_log(stage, &self.member, async || self.program.v3().put(&key, "v3").await.is_ok()).await;
         for consumer in &self.consumers {
             // A watch that has only just started may have missed a write.
-            wait_for(stage, consumer, async || {
+            wait_with_log(stage, consumer, async || {
                 self.plain.set(&key, stage).await.is_ok() && consumer.log_text().contains(stage)
             })
             .await;
         }
         for (announcer, key) in self.announcers.iter().zip(["/up/v2", "/up/ctl"]) {
-            self.plain.v3().delete(key).await.unwrap();
-            wait_for(stage, announcer, async || self.plain.get(key).await.is_ok()).await;
+            wait_with_log(stage, &self.member, async || self.plain.v3().delete(key).await.is_ok()).await;
+            wait_with_log(stage, announcer, async || self.plain.get(key).await.is_ok()).await;
         }
     }
 }
 
-async fn wait_for(stage: &str, process: &Process, condition: impl AsyncFn() -> bool) {
-    let started = Instant::now();
-    while !condition().await {
-        assert!(started.elapsed() < TIMEOUT, "{stage}: {:?}\n{}", process.command, process.log_tail());
-        sleep(Duration::from_millis(100)).await;
-    }
+/// Waits for a condition. A failure shows the log of `process`.
+async fn wait_with_log(stage: &str, process: &Process, condition: impl AsyncFn() -> bool) {
+    let what = format!("{stage}: {:?}", process.command);
+    let look = async || Box::pin(condition()).await.then_some(()).ok_or_else(|| process.log_tail());
+    eventually(&what, look).await;
 }
 
 fn create_authority(dir: &Path) -> Authority {
@@ -123,13 +126,16 @@ async fn clients_use_renewed_files_and_ignore_half_written_ones() {
     let mut site = Box::pin(Site::start(dir, &url)).await;
     Box::pin(site.expect_all_clients("at-the-start")).await;
     let old = old.build([&url]).unwrap();
-    old.set("/k", "v").await.unwrap();
+    wait_with_log("a write", &site.member, async || old.set("/k", "v").await.is_ok()).await;
 
     // The member closes the connections with the old certificate, as it does when that expires.
     authority.issue("app", 3, &[]);
     authority.revoke(&[2]);
     site.member.signal(Signal::HUP);
-    wait_for("revocation", &site.member, async || old.set("/k", "v").await.is_err()).await;
+    wait_with_log("revocation", &site.member, async || {
+        old.set("/k", "v").await.is_err_and(|error| error.to_string().contains("revoked certificate"))
+    })
+    .await;
     Box::pin(site.expect_all_clients("after-the-renewal")).await;
 
     let certificate = read("app.crt");

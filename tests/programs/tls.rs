@@ -3,7 +3,8 @@
 use crate::support::certificates::Authority;
 use crate::support::http::Connection;
 use crate::support::load::Load;
-use crate::support::process::{Process, free_port};
+use crate::support::process::{LONG_ELECTION_FLAG, Process, free_port};
+use crate::support::wait::{HANG_FLAG, wait_until};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,9 +18,6 @@ use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-
-/// Limits every wait.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An election takes up to two seconds, and longer on a busy machine.
 const OUTAGE_MAX: Duration = Duration::from_secs(6);
@@ -42,8 +40,13 @@ impl Member {
     fn new(dir: &Path, number: u8) -> Self {
         let name = format!("n{number}");
         let ports = || [(); 2].map(|()| SocketAddr::from((address(number), free_port())));
-        let process = Process::new([QUORATE], dir.join(format!("{name}.log")));
+        let process = Process::new([QUORATE, LONG_ELECTION_FLAG], dir.join(format!("{name}.log")));
         Self { name, clients: ports(), peers: ports(), process }
+    }
+
+    fn with_default_timeouts(mut self) -> Self {
+        self.process.command.truncate(1);
+        self
     }
 
     fn plain_client_url(&self) -> String {
@@ -62,11 +65,15 @@ impl Member {
         format!("https://{}", self.peers[1])
     }
 
+    fn stop(&mut self) {
+        self.process.signal(Signal::TERM);
+        wait_until("the end of the process", || !self.process.is_running());
+        self.process.kill();
+    }
+
     /// Starts the member, after stopping it like an operator. The first URLs are advertised.
     fn restart(&mut self, dir: &Path, client_urls: &[String], peer_urls: &[String], more: &[String]) {
-        self.process.signal(Signal::TERM);
-        wait_for("end of the process", || !self.process.is_running());
-        self.process.kill();
+        self.stop();
         let mut settings = vec![
             format!("ETCD_NAME={}", self.name),
             format!("ETCD_DATA_DIR={}", dir.join("data").join(&self.name).display()),
@@ -93,16 +100,14 @@ impl Member {
     }
 
     fn get(&self, path: &str) -> String {
-        Connection::with_timeout(self.clients[0], TIMEOUT).get(path).unwrap().text()
+        Connection::new(self.clients[0]).get(path).unwrap().text()
     }
 
     fn wait_until_healthy(&self) {
-        let started = Instant::now();
-        let health = || Connection::with_timeout(self.clients[0], TIMEOUT).get("/health");
-        while !health().is_ok_and(|response| response.status == 200) {
-            assert!(started.elapsed() < TIMEOUT, "{:?}\n{}", health(), self.process.log_tail());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until("health", || match Connection::new(self.clients[0]).get("/health") {
+            Ok(response) if response.status == 200 => Ok(()),
+            other => Err((other.map(|response| response.text()), self.process.log_tail())),
+        });
     }
 
     /// The URLs of the last connections to each peer, according to the log.
@@ -119,14 +124,6 @@ impl Member {
     }
 }
 
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "no {what} after {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Runs a command. Returns what it prints, or its error message.
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(arguments).output().unwrap();
@@ -134,9 +131,11 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// The default timeout is shorter than [`OUTAGE_MAX`].
 fn etcdctl(arguments: &[&str]) -> Result<String, String> {
-    run(env!("CARGO_BIN_EXE_etcdctl"), &[&["--total-timeout", "20s"], arguments].concat())
+    run(
+        env!("CARGO_BIN_EXE_etcdctl"),
+        &[&["--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG], arguments].concat(),
+    )
 }
 
 /// Runs `quorate cert`. The certificates are in the folder `certs` of `dir`.
@@ -177,6 +176,13 @@ fn put_as(client: &Path, member: &Member) -> Result<String, String> {
     etcdctl(&[&flags[..], &["set", "/k", "v"]].concat())
 }
 
+fn wait_until_revoked(client: &Path, member: &Member) {
+    wait_until("the revocation", || match put_as(client, member) {
+        Err(error) if error.contains("revoked certificate") => Ok(()),
+        other => Err(other),
+    });
+}
+
 /// Writes until `stop` is set, with any member that answers. Returns the longest time without a success.
 fn longest_outage(members: &[SocketAddr], stop: &AtomicBool) -> Duration {
     let (mut longest, mut last) = (Duration::ZERO, Instant::now());
@@ -206,39 +212,37 @@ fn update_peer_urls(members: &[Member], url: impl Fn(&Member) -> String) {
     }
     let all: Vec<String> = members.iter().map(&url).collect();
     for member in members {
-        wait_for("connection to the new URLs", || {
+        wait_until("connection to the new URLs", || {
             let urls = member.last_urls();
             urls.len() == members.len() - 1 && urls.iter().all(|url| all.contains(url))
         });
     }
 }
 
-#[test]
-fn a_cluster_moves_to_tls_and_back_without_an_outage() {
-    let temp = TempDir::new().unwrap();
-    let dir = temp.path();
-    let mut members: Vec<Member> = (1..=3).map(|number| Member::new(dir, number)).collect();
+fn start_without_tls(dir: &Path, members: &mut [Member]) {
     let cluster: Vec<String> =
         members.iter().map(|member| format!("{}={}", member.name, member.plain_peer_url())).collect();
     let cluster = [format!("ETCD_INITIAL_CLUSTER={}", cluster.join(","))];
-    for member in &mut members {
+    for member in &mut *members {
         member.restart(dir, &[member.plain_client_url()], &[member.plain_peer_url()], &cluster);
     }
     members.iter().for_each(Member::wait_until_healthy);
+}
 
+/// The cluster must accept writes while each member is down, and lose none.
+fn move_to_tls_and_back(dir: &Path, members: &mut [Member]) {
     let addresses: Vec<SocketAddr> = members.iter().map(|member| member.clients[0]).collect();
     let load = Load::start(&addresses, 2);
-    let stop = Arc::new(AtomicBool::new(false));
-    let probe = std::thread::spawn({
-        let stop = Arc::clone(&stop);
-        move || longest_outage(&addresses, &stop)
-    });
     // The plain client port stays open, because the clients of this test do not use TLS.
     let restart_all = |members: &mut [Member], peer_urls: &dyn Fn(&Member) -> Vec<String>, tls: bool| {
         for member in members {
             let mut clients = vec![member.plain_client_url()];
             clients.extend(tls.then(|| member.secure_client_url()));
             let settings = if tls { tls_settings(dir, &member.name) } else { Vec::new() };
+            member.stop();
+            // Each of the two clients may still count a write from before the stop.
+            let before = load.acknowledged() + 2;
+            wait_until("a write without the stopped member", || load.acknowledged() > before);
             member.restart(dir, &clients, &peer_urls(member), &settings);
             member.wait_until_healthy();
             load.check(member.clients[0]).unwrap();
@@ -246,18 +250,41 @@ fn a_cluster_moves_to_tls_and_back_without_an_outage() {
     };
     (1..=3).for_each(|number| cert_member(dir, number));
     cert(dir, &["client", "admin"]);
-    restart_all(&mut members, &|member| vec![member.plain_peer_url(), member.secure_peer_url()], true);
-    update_peer_urls(&members, Member::secure_peer_url);
-    restart_all(&mut members, &|member| vec![member.secure_peer_url()], true);
+    restart_all(members, &|member| vec![member.plain_peer_url(), member.secure_peer_url()], true);
+    update_peer_urls(members, Member::secure_peer_url);
+    restart_all(members, &|member| vec![member.secure_peer_url()], true);
     assert!(members.iter().all(|member| member.last_urls().iter().all(|url| url.starts_with("https"))));
-    for member in &members {
+    for member in &*members {
         put_as(&dir.join("certs/admin"), member).unwrap();
     }
 
-    restart_all(&mut members, &|member| vec![member.secure_peer_url(), member.plain_peer_url()], true);
-    update_peer_urls(&members, Member::plain_peer_url);
-    restart_all(&mut members, &|member| vec![member.plain_peer_url()], false);
+    restart_all(members, &|member| vec![member.secure_peer_url(), member.plain_peer_url()], true);
+    update_peer_urls(members, Member::plain_peer_url);
+    restart_all(members, &|member| vec![member.plain_peer_url()], false);
     assert!(load.stop() > 0);
+}
+
+#[test]
+fn a_cluster_moves_to_tls_and_back_without_an_outage() {
+    let dir = TempDir::new().unwrap();
+    let mut members = [1, 2, 3].map(|number| Member::new(dir.path(), number));
+    start_without_tls(dir.path(), &mut members);
+    move_to_tls_and_back(dir.path(), &mut members);
+}
+
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_a_move_to_tls_and_back_delays_writes_only_briefly() {
+    let dir = TempDir::new().unwrap();
+    let mut members = [1, 2, 3].map(|number| Member::new(dir.path(), number).with_default_timeouts());
+    start_without_tls(dir.path(), &mut members);
+    let addresses = members.each_ref().map(|member| member.clients[0]);
+    let stop = Arc::new(AtomicBool::new(false));
+    let probe = std::thread::spawn({
+        let stop = Arc::clone(&stop);
+        move || longest_outage(&addresses, &stop)
+    });
+    move_to_tls_and_back(dir.path(), &mut members);
     stop.store(true, Ordering::Relaxed);
     let outage = probe.join().unwrap();
     println!("longest time without a successful write: {outage:?}");
@@ -278,7 +305,7 @@ fn certificates_are_renewed_and_revoked_without_a_restart() {
 
     cert(dir, &["revoke", "guest"]);
     member.process.signal(Signal::HUP);
-    wait_for("revocation", || put_as(&guest, &member).is_err());
+    wait_until_revoked(&guest, &member);
     put_as(&admin, &member).unwrap();
 
     let file = certs.join("n1/server.crt");
@@ -290,7 +317,7 @@ fn certificates_are_renewed_and_revoked_without_a_restart() {
     };
     assert_eq!(days_left(&member), 824);
     cert(dir, &["renew", "--days", "100", "n1"]);
-    wait_for("renewed certificate", || days_left(&member) == 99); // without a signal
+    wait_until("renewed certificate", || days_left(&member) == 99); // without a signal
     put_as(&admin, &member).unwrap();
 
     let is_invalid = |member: &Member| member.get("/metrics").contains("files_invalid{port=\"client\"} 1");
@@ -298,18 +325,18 @@ fn certificates_are_renewed_and_revoked_without_a_restart() {
     let set_mode = |mode| fs::set_permissions(certs.join("n1/server.key"), fs::Permissions::from_mode(mode));
     set_mode(0o644).unwrap();
     member.process.signal(Signal::HUP);
-    wait_for("warning", || member.process.log_text().contains("can read the private key"));
+    wait_until("warning", || member.process.log_text().contains("can read the private key"));
     fs::rename(&file, dir.join("away")).unwrap();
     member.process.signal(Signal::HUP);
-    wait_for("alarm", || is_invalid(&member));
+    wait_until("alarm", || is_invalid(&member));
     put_as(&admin, &member).unwrap();
     fs::rename(dir.join("away"), &file).unwrap();
-    wait_for("end of the alarm", || !is_invalid(&member));
+    wait_until("end of the alarm", || !is_invalid(&member));
 
     // A certificate of many years that expires tomorrow.
     let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
     Authority::new(&certs.join("n1"), "other").issue_until(tomorrow, "server", 1, &["127.0.0.1"]);
-    wait_for("warning", || member.process.log_text().contains("expires soon"));
+    wait_until("warning", || member.process.log_text().contains("expires soon"));
 }
 
 #[test]
@@ -335,9 +362,9 @@ fn members_renew_their_connections_without_a_signal_and_admit_a_new_member() {
     cert(dir, &["renew"]);
     cert(dir, &["revoke", "guest"]);
     for (member, before) in members.iter().zip(before) {
-        wait_for("revocation", || put_as(&guest, member).is_err());
+        wait_until_revoked(&guest, member);
         put_as(&admin, member).unwrap();
-        wait_for("connection with the new certificate", || connections(member) > before);
+        wait_until("connection with the new certificate", || connections(member) > before);
         assert!(!member.process.log_text().contains("lost the connection"), "{}", member.process.log_tail());
     }
 
@@ -359,10 +386,11 @@ fn a_member_with_tls_is_a_discovery_service() {
     let mut service = Member::new(dir, 1);
     service.start_with_tls(dir, &[]);
     let registry = "/v2/keys/_etcd/registry/0123456789";
-    let mut connection = Connection::with_timeout(service.clients[0], TIMEOUT);
+    let mut connection = Connection::new(service.clients[0]);
     assert!(connection.put(&format!("{registry}/_config/size"), "value=1").unwrap().is_written());
     let discovery = format!("ETCD_DISCOVERY={}{registry}", service.secure_client_url());
-    let (mut founder, mut standby) = (Member::new(dir, 2), Member::new(dir, 3));
+    // Self-healing counts in election timeouts.
+    let [mut founder, mut standby] = [2, 3].map(|number| Member::new(dir, number).with_default_timeouts());
     founder.start_with_tls(dir, std::slice::from_ref(&discovery));
     // The cluster is full, so this member asks the first one to add it.
     standby.start_with_tls(dir, &[discovery]);
