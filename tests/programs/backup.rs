@@ -4,6 +4,7 @@ use crate::support::cluster::{Cluster, configs};
 use crate::support::http::{Connection, Request};
 use crate::support::process::flags;
 use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG_FLAG, eventually};
 use quorate::internals::member::Handle;
 use quorate::internals::member::{Consistency, WatchRequest};
 use quorate::internals::store::{Command as Write, Key};
@@ -22,6 +23,12 @@ async fn quorate(args: &[&str]) -> Result<String, String> {
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn etcdctl_command() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    command.args(["--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG]);
+    command
 }
 
 async fn restore(file: &str, config: &Config, members: &[Config]) -> Result<String, String> {
@@ -60,7 +67,7 @@ async fn a_new_cluster_continues_from_a_backup_of_a_cluster_under_load() {
     let old = Cluster::start(3).await;
     let handle = old.handle(0);
     handle.set("/_hidden/key", "hidden", None).await.unwrap();
-    handle.set("/expires", "soon", Some(Duration::from_secs(3))).await.unwrap();
+    handle.set("/lasts", "long", Some(Duration::from_secs(9000))).await.unwrap();
     let binary = Write::Set {
         key: Key::parse(b"/binary"),
         value: BINARY.into(),
@@ -71,12 +78,14 @@ async fn a_new_cluster_continues_from_a_backup_of_a_cluster_under_load() {
     handle.write(binary).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let writer = write_pairs(handle.clone(), Arc::clone(&stop));
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    eventually("the first pair", async || handle.get("/pair/b").await.is_ok()).await;
 
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup.gz");
     let file = file.to_str().unwrap();
     let endpoints = format!("http://127.0.0.1:1,{}", old.members[1].config.advertise_client_urls[0]);
+    // On a slow machine this key expires before the backup, and only `/lasts` has a TTL in it.
+    handle.set("/expires", "soon", Some(Duration::from_secs(3))).await.unwrap();
     let acknowledged = handle.set("/last", "acknowledged before", None).await.unwrap().index;
     quorate(&["backup", "--endpoints", &endpoints, "--out", file]).await.unwrap();
     stop.store(true, Ordering::Relaxed);
@@ -91,7 +100,7 @@ async fn a_new_cluster_continues_from_a_backup_of_a_cluster_under_load() {
     assert_eq!(binary["valueBase64"], "AJ+Slg==");
 
     let by_etcdctl = dir.path().join("daily");
-    let mut etcdctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    let mut etcdctl = etcdctl_command();
     etcdctl.args(["--endpoints", &endpoints, "backup", "--data-dir", "/var/lib/etcd", "--backup-dir"]);
     let status = etcdctl.arg(&by_etcdctl).status().unwrap();
     assert!(status.success());
@@ -120,9 +129,12 @@ async fn a_new_cluster_continues_from_a_backup_of_a_cluster_under_load() {
     let since = acknowledged + 1;
     let watch = WatchRequest { key: Key::root(), recursive: true, stream: true, since };
     assert_eq!(restored.watch(watch).err().map(|error| error.code as u16), Some(401));
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    let view = restored.read(Consistency::Linearizable).await.unwrap();
-    assert!(view.store.get(&Key::parse(b"/expires")).is_err(), "its TTL continues");
+    assert!(restored.get("/lasts").await.unwrap().deadline().is_some());
+    eventually("the end of the short TTL", async || {
+        let view = restored.read(Consistency::Linearizable).await.unwrap();
+        view.store.get(&Key::parse(b"/expires")).is_err()
+    })
+    .await;
     for server in started {
         server.shutdown().await.unwrap();
     }
@@ -179,9 +191,11 @@ async fn damaged_backups_are_rejected_and_leave_no_data_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_needs_a_quorum_unless_it_is_local() {
-    let mut cluster = Cluster::start(2).await;
-    cluster.handle(0).set("/k", "v", None).await.unwrap();
+    // A member notices a lost quorum after an election timeout.
+    let mut cluster = Cluster::start_with(2, |config| config.election_timeout = Duration::from_secs(1)).await;
+    eventually("a write", async || cluster.handle(0).set("/k", "v", None).await.map(drop)).await;
     cluster.stop(1).await;
+    eventually("the loss of the leader", async || cluster.handle(0).status().leader == 0).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup.gz").to_str().unwrap().to_owned();
     let url = cluster.members[0].config.advertise_client_urls[0].to_string();
@@ -212,7 +226,7 @@ async fn the_state_of_a_stopped_member_can_be_saved() {
 
     // As in jobs that were written for etcd.
     let by_etcdctl = dir.path().join("daily");
-    let mut etcdctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    let mut etcdctl = etcdctl_command();
     etcdctl.args(["--endpoints", "http://127.0.0.1:1", "backup", "--data-dir", data_dir, "--backup-dir"]);
     assert!(etcdctl.arg(&by_etcdctl).status().unwrap().success());
     assert_eq!(quorate(&["check", by_etcdctl.to_str().unwrap(), "--json"]).await.unwrap(), expected);
@@ -228,7 +242,7 @@ async fn etcdctl_saves_the_cluster_of_the_data_directory() {
     own.connect().request(&Request::new("PUT", "/v2/auth/users/ann").json(&user)).unwrap();
     let backup = async |options: &[&str], data_dir: &Path, message: &str| {
         let dir = tempfile::tempdir().unwrap();
-        let mut etcdctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut etcdctl = etcdctl_command();
         etcdctl
             .args(options)
             .args(["backup", "--data-dir"])

@@ -3,6 +3,7 @@
 use crate::support::http::{Connection, Request, Response};
 use crate::support::process::flags;
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -12,7 +13,6 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 const SEED: &str = "IMPORT_SEED";
 
@@ -198,9 +198,13 @@ fn an_import_has_the_keys_and_indexes_of_the_running_etcd() {
         written.extend(random_requests(&mut etcd.connect(), &mut random, count));
         change_members(&etcd);
         written.extend(random_requests(&mut etcd.connect(), &mut random, count));
-        // All short TTLs end.
-        std::thread::sleep(Duration::from_secs(2));
         let mut connection = etcd.connect();
+        for key in &written {
+            wait_until("the end of a short TTL", || {
+                let node = connection.get(&format!("/v2/keys{key}")).unwrap().json()["node"].clone();
+                node["expiration"].is_null() || node["ttl"].as_i64() > Some(1)
+            });
+        }
         connection.put("/v2/keys/last", "value=acknowledged").unwrap();
         written.insert("/last".into());
         let mut get = |key: &String| connection.get(&format!("/v2/keys{key}")).unwrap();

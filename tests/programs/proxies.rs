@@ -4,6 +4,7 @@ use crate::support::certificates::Authority;
 use crate::support::cluster::configs;
 use crate::support::http::{Connection, Request};
 use crate::support::single::{Product, Single};
+use crate::support::wait::{wait_for, wait_until};
 use quorate::Server;
 use quorate::config::HttpUrl;
 use rustls::pki_types::pem::PemObject as _;
@@ -11,11 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Ends TLS without ALPN, and forwards the bytes to a member. Returns its URL.
 async fn tls_proxy(dir: &Path, member: &HttpUrl) -> HttpUrl {
@@ -56,7 +54,7 @@ async fn members_work_behind_proxies_that_end_tls() {
         config.initial_cluster.clone_from(&members);
         servers.push(Server::start(config).await.unwrap());
     }
-    tokio::time::timeout(TIMEOUT, servers[0].ready()).await.unwrap().unwrap();
+    wait_for("a quorum", servers[0].ready()).await.unwrap();
     servers[0].client().set("/k", "v").await.unwrap();
     assert_eq!(servers[1].client().get("/k").await.unwrap().value, "v");
 
@@ -80,9 +78,8 @@ async fn the_log_names_a_proxy_without_http2() {
         member.connect().request(&Request::new("POST", "/v2/members").json(&peer)).unwrap().status,
         201
     );
-    let started = Instant::now();
-    while !member.process.log_text().contains("a proxy without HTTP/2") {
-        assert!(started.elapsed() < TIMEOUT, "{}", member.process.log_tail());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_until("the warning", || {
+        let is_logged = member.process.log_text().contains("a proxy without HTTP/2");
+        is_logged.then_some(()).ok_or_else(|| member.process.log_tail())
+    });
 }

@@ -2,6 +2,7 @@
 
 use crate::support::member::{Member, QUORATE, new_members};
 use crate::support::single::{Product, Single};
+use crate::support::wait::HANG_FLAG;
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -36,10 +37,12 @@ fn two_voters_beside_a_ready_standby_are_a_problem() {
     let (service, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
     let token = new_token(&service, 2);
     let mut members = new_members(QUORATE, dir.path(), 3);
-    members[..2].iter_mut().for_each(|member| member.start(&token, &[]));
+    // Self-healing counts in election timeouts.
+    let flags = ["--election-timeout=1000"];
+    members[..2].iter_mut().for_each(|member| member.start(&token, &flags));
     wait_for_no_problem(&members[0]);
 
-    members[2].start(&token, &[]);
+    members[2].start(&token, &flags);
     wait_for_problem(&members[0], "quorate healing --size 3");
     run(&members[0].client_url, &["healing", "--size", "3"]).unwrap();
     wait_for_no_problem(&members[0]);
@@ -65,9 +68,9 @@ fn the_only_founder_of_a_token_is_no_problem() {
     let (service, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
     let (mut member, token) = (Member::new(QUORATE, dir.path(), "founder"), new_token(&service, 1));
     for has_note in [true, false] {
-        member.start(&token, &["--self-healing=false"]);
+        member.start(&token, &["--self-healing=false", "--election-timeout=1000"]);
         member.wait_until("its start", || member.process.log_text().contains("ready to serve"));
-        run(&member.client_url, &["status"]).unwrap();
+        wait_for_no_problem(&member);
         member.stop();
         assert!(!member.process.log_text().contains(IGNORED_TOKEN));
 
@@ -83,12 +86,12 @@ fn expect_tools_at_peer_port(flags: &[&str], over_http: &str, over_grpc: &str) {
     let (member, dir) = (Single::start(Product::Quorate, flags), TempDir::new().unwrap());
     let backup = dir.path().join("backup");
     let commands: [(&[&str], &str); 8] = [
-        (&["status"], over_http),
+        (&["status", "--timeout", HANG_FLAG], over_http),
         (&["healing"], over_http),
         (&["backup", "--out", backup.to_str().unwrap()], over_http),
-        (&["v2", "member", "list"], over_http),
-        (&["v2", "get", "/k"], over_http),
-        (&["v2", "set", "/k", "v"], over_http),
+        (&["v2", "--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG, "member", "list"], over_http),
+        (&["v2", "--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG, "get", "/k"], over_http),
+        (&["v2", "--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG, "set", "/k", "v"], over_http),
         (&["ctl", "get", "/k"], over_grpc),
         // The launcher `etcdctl` of the edition for etcd 3 passes these arguments.
         (&["--launch=etcdctl", "etcdctl", "put", "/k", "v"], over_grpc),

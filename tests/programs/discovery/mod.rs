@@ -8,6 +8,7 @@ mod with_data;
 use crate::support::member::Member;
 use crate::support::process::ETCD_FLAGS;
 use crate::support::single::{Product, Single};
+use crate::support::wait::{eventually, wait_for};
 use quorate::internals::discovery::{DiscoveryError, DiscoveryRequest, DiscoveryService, join, redact};
 use quorate::internals::member::ids::member_id;
 use quorate::internals::tls::TlsFiles;
@@ -58,19 +59,16 @@ fn member(url: &str, i: u32) -> DiscoveryRequest {
     request(url, &format!("n{i}"), &format!("http://10.0.0.{i}:7001"))
 }
 
-async fn within_a_minute<T>(future: impl Future<Output = T>) -> T {
-    timeout(Duration::from_secs(60), future).await.expect("it takes less than a minute")
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd 3.4"]
 async fn three_members_form_a_cluster_and_the_fourth_learns_their_addresses() {
     let service = Service::start();
     let url = service.create_token("3");
     let requests = [1, 2, 3].map(|i| member(&url, i));
-    let (a, b, c) =
-        within_a_minute(async { tokio::join!(join(&requests[0]), join(&requests[1]), join(&requests[2])) })
-            .await;
+    let (a, b, c) = wait_for("the discovery", async {
+        tokio::join!(join(&requests[0]), join(&requests[1]), join(&requests[2]))
+    })
+    .await;
     let (a, b, c) = (a.unwrap(), b.unwrap(), c.unwrap());
     assert_eq!(a, b);
     assert_eq!(b, c);
@@ -78,14 +76,14 @@ async fn three_members_form_a_cluster_and_the_fourth_learns_their_addresses() {
         |request: &DiscoveryRequest| (request.member_id, (request.name.clone(), request.peer_urls.clone()));
     assert_eq!(a, requests.iter().map(expected).collect());
 
-    let error = within_a_minute(join(&member(&url, 4))).await.unwrap_err();
+    let error = wait_for("the discovery", join(&member(&url, 4))).await.unwrap_err();
     let DiscoveryError::Full { size: 3, holders, .. } = &error else { panic!("{error}") };
     assert!(holders.contains(&"n2=http://10.0.0.2:7001".to_owned()), "{holders:?}");
     assert!(error.to_string().starts_with("discovery: cluster is full"), "{error}");
     assert_eq!(service.registered(&url).len(), 3, "the fourth member must not register");
 
     for request in &requests {
-        let found = within_a_minute(join(request)).await;
+        let found = wait_for("the discovery", join(request)).await;
         assert_eq!(found.as_ref(), Ok(&a), "a restarted member finds the same cluster");
     }
 }
@@ -101,7 +99,7 @@ async fn a_member_that_is_killed_at_any_moment_continues_after_a_restart() {
         assert!(killed.is_err(), "the second member has not registered yet: {killed:?}");
     }
     let second = member(&url, 2);
-    let (a, b) = within_a_minute(async { tokio::join!(join(&first), join(&second)) }).await;
+    let (a, b) = wait_for("the discovery", async { tokio::join!(join(&first), join(&second)) }).await;
     assert_eq!(a, b);
     assert_eq!(a.unwrap().len(), 2);
     assert_eq!(service.registered(&url).len(), 2);
@@ -114,15 +112,13 @@ async fn a_member_waits_while_the_service_restarts() {
     let url = service.create_token("2");
     let first = member(&url, 1);
     let waiting = tokio::spawn(async move { join(&first).await });
-    while service.registered(&url).is_empty() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the registration", async || !service.registered(&url).is_empty()).await;
     service.0.process.kill();
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(!waiting.is_finished(), "the member must wait for the service");
     service.0.restart();
-    let second = within_a_minute(join(&member(&url, 2))).await.unwrap();
-    assert_eq!(within_a_minute(waiting).await.unwrap(), Ok(second));
+    let second = wait_for("the discovery", join(&member(&url, 2))).await.unwrap();
+    assert_eq!(wait_for("the discovery", waiting).await.unwrap(), Ok(second));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,16 +126,21 @@ async fn a_member_waits_while_the_service_restarts() {
 async fn duplicates_are_rejected_and_do_not_register() {
     let service = Service::start();
     let url = service.create_token("3");
-    let _ = timeout(Duration::from_millis(1500), join(&member(&url, 1))).await;
+    let first = member(&url, 1);
+    let waiting = tokio::spawn(async move { join(&first).await });
+    eventually("the registration", async || !service.registered(&url).is_empty()).await;
+    waiting.abort();
     assert_eq!(service.registered(&url).len(), 1);
 
-    let renamed = within_a_minute(join(&request(&url, "other", "http://10.0.0.1:7001"))).await.unwrap_err();
+    let renamed =
+        wait_for("the discovery", join(&request(&url, "other", "http://10.0.0.1:7001"))).await.unwrap_err();
     assert!(
         matches!(&renamed, DiscoveryError::DuplicateId { theirs, ours, .. }
         if theirs == "n1=http://10.0.0.1:7001" && ours == "other=http://10.0.0.1:7001"),
         "{renamed}"
     );
-    let moved = within_a_minute(join(&request(&url, "n1", "http://10.0.0.9:7001"))).await.unwrap_err();
+    let moved =
+        wait_for("the discovery", join(&request(&url, "n1", "http://10.0.0.9:7001"))).await.unwrap_err();
     assert!(
         matches!(&moved, DiscoveryError::DuplicateName { name, theirs, .. }
         if name == "n1" && theirs == "n1=http://10.0.0.1:7001"),
@@ -153,14 +154,15 @@ async fn duplicates_are_rejected_and_do_not_register() {
 async fn a_token_must_exist_and_have_a_valid_size() {
     let service = Service::start();
     for size in ["0", "-1", "three"] {
-        let error = within_a_minute(join(&member(&service.create_token(size), 1))).await.unwrap_err();
+        let error =
+            wait_for("the discovery", join(&member(&service.create_token(size), 1))).await.unwrap_err();
         assert!(matches!(&error, DiscoveryError::SizeBad { size: shown, .. } if shown == size), "{error}");
     }
     let unknown = format!("{}/v2/keys/disc/never-created", service.0.client_url);
-    let error = within_a_minute(join(&member(&unknown, 1))).await.unwrap_err();
+    let error = wait_for("the discovery", join(&member(&unknown, 1))).await.unwrap_err();
     assert_eq!(error, DiscoveryError::SizeMissing { url: redact(&unknown) });
     let wrong = format!("{}/0123456789abcdef", service.0.client_url);
-    let error = within_a_minute(join(&member(&wrong, 1))).await.unwrap_err();
+    let error = wait_for("the discovery", join(&member(&wrong, 1))).await.unwrap_err();
     assert!(matches!(error, DiscoveryError::BadEndpoint { .. }), "{error}");
 }
 
@@ -179,7 +181,7 @@ async fn a_real_etcd_registers_with_the_same_token() {
     let url = service.create_token("2");
     let dir = TempDir::new().unwrap();
     let theirs = start_etcd(&dir, &url);
-    let found = within_a_minute(join(&member(&url, 1))).await.unwrap();
+    let found = wait_for("the discovery", join(&member(&url, 1))).await.unwrap();
     let peer = theirs.peer_url.clone();
     assert_eq!(found[&member_id(&[&peer], &url)], ("theirs".to_owned(), vec![peer]));
 }

@@ -7,10 +7,10 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// A member looks for new addresses after it has lost its leader, which takes election timeouts.
+const FLAGS: &[&str] = &["--election-timeout=1000"];
 
 fn writes(member: &Member, value: &str) -> bool {
     let written = member.connect().put("/v2/keys/k", &format!("value={value}"));
@@ -48,7 +48,7 @@ fn check(members: &[Member], after: &str) {
 /// A running cluster of three.
 fn start(dir: &TempDir) -> Vec<Member> {
     let mut members = new_members(QUORATE, dir.path(), 3);
-    start_all(&mut members, &[]);
+    start_all(&mut members, FLAGS);
     check(&members, "the start");
     members
 }
@@ -66,7 +66,7 @@ fn a_member_with_a_new_address_continues() {
             "new" => initial_cluster(&members),
             _ => String::new(),
         };
-        members[2].start(&flag, &[]);
+        members[2].start(&flag, FLAGS);
         check(&members, &format!("a move with the {cluster:?} initial cluster"));
     }
 }
@@ -79,7 +79,7 @@ fn all_members_with_new_addresses_find_each_other() {
         for member in members.iter_mut() {
             member.process.kill();
         }
-        start_all(members, &[]);
+        start_all(members, FLAGS);
         check(members, after);
     };
     for member in &mut members {
@@ -99,7 +99,7 @@ fn start_with_discovery(service: &Single, dir: &TempDir) -> (Vec<Member>, String
     let url = url.replace("http://test", &service.client_url);
     let mut members = new_members(QUORATE, dir.path(), 3);
     for member in &mut members {
-        member.start(&url, &[]);
+        member.start(&url, FLAGS);
     }
     check(&members, "the start");
     (members, url)
@@ -114,7 +114,7 @@ fn all_members_with_new_addresses_find_each_other_with_the_discovery_url() {
     }
     for member in &mut members {
         member.peer_url = free_url();
-        member.start(&url, &[]);
+        member.start(&url, FLAGS);
     }
     check(&members, "new addresses for all");
 }
@@ -133,14 +133,9 @@ fn forward(member: &Member) -> (String, mpsc::Receiver<()>) {
         for caller in listener.incoming().map_while(Result::ok) {
             let _ = called.send(());
             std::thread::spawn(move || {
-                let start = Instant::now();
-                while start.elapsed() < TIMEOUT {
-                    if let Ok(member) = TcpStream::connect(address) {
-                        copy(caller.try_clone().unwrap(), member.try_clone().unwrap());
-                        return copy(member, caller);
-                    }
-                    std::thread::sleep(Duration::from_millis(10));
-                }
+                let member = wait_until("the start of the member", || TcpStream::connect(address));
+                copy(caller.try_clone().unwrap(), member.try_clone().unwrap());
+                copy(member, caller);
             });
         }
     });
@@ -161,10 +156,10 @@ fn a_false_address_at_the_discovery_service_does_not_redirect_a_member() {
     let id = registration["key"].as_str().unwrap().rsplit('/').next().unwrap();
     let moved = format!("value=m3%3D{false_url}");
     assert!(service.connect().put(&format!("{path}/{id}?prevExist=true"), &moved).unwrap().is_written());
-    calls.recv_timeout(TIMEOUT).expect("m1 tries the false address");
-    members[2].start(&url, &[]);
+    wait_until("a call of m1 at the false address", || calls.try_recv());
+    members[2].start(&url, FLAGS);
     check(&members[..1], "the attack");
-    members[1].start(&url, &[]);
+    members[1].start(&url, FLAGS);
     check(&members, "the return of the others");
     let log = members[0].process.log_text();
     let redirected = log.lines().find(|line| line.contains("connected to peer") && line.contains(&false_url));
@@ -179,10 +174,10 @@ fn a_copy_of_a_running_member_stops_for_good() {
     let mut copy = Member::new(QUORATE, dir.path(), "copy");
     let copied = Command::new("cp").arg("-a").arg(&members[2].data_dir).arg(&copy.data_dir).status();
     assert!(copied.unwrap().success());
-    members[2].start("", &[]);
+    members[2].start("", FLAGS);
     check(&members, "a restart");
     for cluster in [String::new(), initial_cluster(&members)] {
-        copy.start(&cluster, &[]);
+        copy.start(&cluster, FLAGS);
         wait_until("the end of the copy", || copy.process.exit_status().is_some());
         let log = copy.process.log_tail();
         let expected = format!("already runs at {}, with a copy of this data directory", members[2].peer_url);
@@ -200,6 +195,6 @@ fn a_copy_of_a_running_member_stops_for_good() {
     // Without the original, it is a member that has moved.
     copy.name.clone_from(&members[2].name);
     members[2] = copy;
-    members[2].start("", &[]);
+    members[2].start("", FLAGS);
     check(&members, "the move");
 }

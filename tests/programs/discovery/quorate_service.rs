@@ -1,9 +1,10 @@
 //! Quorate as the discovery service of a real etcd.
 
-use super::{member, start_etcd, within_a_minute};
+use super::{member, start_etcd};
 use crate::support::member::{Member, new_members};
 use crate::support::process::ETCD_FLAGS;
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_for;
 use quorate::internals::discovery::join;
 use tempfile::TempDir;
 
@@ -21,7 +22,7 @@ async fn a_real_etcd_forms_a_cluster_with_both_kinds_of_discovery_urls() {
     ] {
         let dir = TempDir::new().unwrap();
         let theirs = start_etcd(&dir, &url);
-        let found = within_a_minute(join(&member(&url, 1))).await.unwrap();
+        let found = wait_for("the discovery", join(&member(&url, 1))).await.unwrap();
         let expected = ("theirs".to_owned(), vec![theirs.peer_url.clone()]);
         assert!(found.values().any(|member| *member == expected), "{found:?}");
         // etcd names the members that it has found when it starts its own.

@@ -1,7 +1,7 @@
 //! Members that have data, and start with flags that describe another cluster.
 
 use crate::support::single::{Product, Single};
-use std::time::{Duration, Instant};
+use crate::support::wait::wait_until;
 
 /// Replaces or adds a flag.
 fn set_flag(member: &mut Single, name: &str, value: &str) {
@@ -33,11 +33,7 @@ fn flags_for_a_new_cluster_do_not_stop_a_member_with_data() {
             assert_eq!(found["node"]["value"], "kept", "{product:?} {flags:?}");
         }
         // The member announces its name soon after its start.
-        let started = Instant::now();
         let name = || member.connect().get("/v2/members").unwrap().json()["members"][0]["name"].take();
-        while name() != "renamed" {
-            assert!(started.elapsed() < Duration::from_secs(10), "{product:?} is still {}", name());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until(&format!("the new name of {product:?}"), || name() == "renamed");
     }
 }

@@ -10,14 +10,16 @@ mod lines;
 mod side;
 
 use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG_FLAG, wait_until};
 use lines::{ENVIRONMENTS, FAKE_SERVERS, LINES, STDIN, TIMEOUTS_AT_ONCE, TIMEOUTS_IN_SILENCE, WATCHES};
-use side::{Outcome, Side, replace_after, start_fake_server, wait_for_output, wait_until};
+use side::{Outcome, Side, replace_after, start_fake_server, wait_for_output};
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 const OURS: &str = env!("CARGO_BIN_EXE_etcdctl");
 const REAL: &str = "etcdctl";
+const LONG_TIMEOUTS: [&str; 4] = ["--timeout", HANG_FLAG, "--total-timeout", HANG_FLAG];
 
 /// Runs all command lines with one tool. Returns the outcomes with labels.
 fn run_all(side: &Side<'_>, servers: &[String], silent_server: &str) -> Vec<(String, Outcome)> {
@@ -99,7 +101,8 @@ fn both_tools_do_the_same() {
 fn an_endpoint_needs_no_scheme() {
     let server = start_fake_server(FAKE_SERVERS[2].0);
     let bare = server.trim_start_matches("http://");
-    let output = Command::new(OURS).args(["--peers", bare, "get", "/a"]).output().unwrap();
+    let output =
+        Command::new(OURS).args(LONG_TIMEOUTS).args(["--peers", bare, "get", "/a"]).output().unwrap();
     assert_eq!((String::from_utf8_lossy(&output.stdout).as_ref(), output.status.code()), ("old\n", Some(0)));
 }
 
@@ -114,14 +117,14 @@ fn a_duration_without_a_unit_gets_its_cause() {
 #[test]
 fn a_closed_stdout_causes_no_panic() {
     let server = start_fake_server(FAKE_SERVERS[2].0);
-    let mut child = Command::new(OURS)
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let output = Command::new(OURS)
+        .args(LONG_TIMEOUTS)
         .args(["-C", &server, "get", "/a"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
+        .stdout(writer)
+        .output()
         .unwrap();
-    drop(child.stdout.take());
-    let output = child.wait_with_output().unwrap();
     assert_eq!((output.stderr.as_slice(), output.status.code()), (&b""[..], Some(1)));
 }
 
@@ -133,6 +136,7 @@ fn exec_watch_limits_and_kills_its_commands() {
     let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("pids");
     let child = Command::new(OURS)
+        .args(LONG_TIMEOUTS)
         .args(["-C", &server, "exec-watch", "/a", "--", "sh", "-c", "echo $$; exec sleep 1000"])
         .stdout(std::fs::File::create(&path).unwrap())
         .spawn()
@@ -142,7 +146,7 @@ fn exec_watch_limits_and_kills_its_commands() {
     std::thread::sleep(Duration::from_millis(200));
     let pid = rustix::process::Pid::from_child(&child);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    let output = wait_for_output(child, Duration::from_secs(10));
+    let output = wait_for_output(child);
     assert_eq!((pids().len(), output.status.code()), (64, Some(0)));
     let left: Vec<_> =
         pids().into_iter().filter(|pid| std::path::Path::new("/proc").join(pid).exists()).collect();

@@ -2,21 +2,13 @@
 
 use crate::etcdctl_compare::lines::Reply;
 use crate::support::single::Single;
+use crate::support::wait::wait_until;
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
-
-/// Waits until the condition is true.
-pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timeout: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
 
 /// Starts a server that responds from a table of paths, and with 404 to all other paths. It runs
 /// until the test's process ends.
@@ -86,7 +78,7 @@ impl Side<'_> {
         // It fails if the tool has already ended.
         let _ = pipe.write_all(stdin.as_bytes());
         drop(pipe);
-        self.outcome(&wait_for_output(child, Duration::from_secs(10)))
+        self.outcome(&wait_for_output(child))
     }
 
     /// Starts a watch, changes a key, and interrupts the watch after it has printed something.
@@ -104,17 +96,17 @@ impl Side<'_> {
         wait_until("the watch prints something", || printed() != [0, 0]);
         // The tool may print an event in several pieces.
         let (mut before, mut quiet_since) = (printed(), Instant::now());
-        while quiet_since.elapsed() < Duration::from_millis(150) && child.try_wait().unwrap().is_none() {
-            std::thread::sleep(Duration::from_millis(10));
+        wait_until("the end of the output", || {
             if printed() != before {
                 (before, quiet_since) = (printed(), Instant::now());
             }
-        }
+            quiet_since.elapsed() >= Duration::from_millis(150) || child.try_wait().unwrap().is_some()
+        });
         if child.try_wait().unwrap().is_none() {
             let pid = rustix::process::Pid::from_child(&child);
             rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
         }
-        let mut output = wait_for_output(child, Duration::from_secs(5));
+        let mut output = wait_for_output(child);
         [output.stdout, output.stderr] = paths.map(|path| std::fs::read(path).unwrap());
         self.outcome(&output)
     }
@@ -183,19 +175,10 @@ pub(crate) fn replace_after(text: &str, start: &str, end: char) -> String {
     out
 }
 
-/// Waits until the process ends. Kills it after `limit`.
-pub(crate) fn wait_for_output(mut child: Child, limit: Duration) -> Output {
-    let deadline = Instant::now() + limit;
-    let pid = rustix::process::Pid::from_child(&child);
-    drop(child.stdin.take());
+/// Waits until the process ends.
+pub(crate) fn wait_for_output(child: Child) -> Output {
     let waiter = std::thread::spawn(move || child.wait_with_output().unwrap());
-    while !waiter.is_finished() {
-        if Instant::now() > deadline {
-            let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    wait_until("the end of the tool", || waiter.is_finished());
     waiter.join().unwrap()
 }
 

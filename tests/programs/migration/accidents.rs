@@ -1,11 +1,12 @@
 //! Situations in which a migration must not lose anything silently.
 
-use super::{Cluster, TIMEOUT, finish, import};
+use super::{Cluster, finish, import};
 use crate::support::http::{Connection, Request};
 use crate::support::process::{ETCD_FLAGS, free_port};
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -45,31 +46,29 @@ fn whatever_stays_in_the_etcd_is_named() {
     assert!(refused.contains(r"/_a\n\u{1b}/x"), "{refused}");
     // A client refreshes its key at the etcd, and no event is in the observed period.
     std::thread::sleep(Duration::from_secs(4));
-    let mut command = None;
     let index = || new.connect().get("/v2/migration").unwrap().json()["index"].as_u64();
     let before = index();
-    while command
-        .as_mut()
-        .is_none_or(|command: &mut std::process::Child| command.try_wait().unwrap().is_none())
-    {
+    let refresh = || {
         put(&etcd, "/leader", "refresh=true&ttl=1000&prevExist=true");
         std::thread::sleep(Duration::from_millis(300));
-        if command.is_none() && index() > before {
-            command = Some(import(&["--to", to, "--cut-over", "--observe", "4"]));
-        }
-    }
-    let refused = finish(command.unwrap()).unwrap_err();
+    };
+    wait_until("the copy of a refresh", || {
+        refresh();
+        index() > before
+    });
+    let mut command = import(&["--to", to, "--cut-over", "--observe", "4"]);
+    wait_until("the refusal", || {
+        refresh();
+        command.try_wait().unwrap().is_some()
+    });
+    let refused = finish(command).unwrap_err();
     assert!(refused.contains("refreshed TTLs"), "{refused}");
 
     // The client has moved.
-    let started = Instant::now();
-    let output = loop {
+    let output = wait_until("the cut-over", || {
         put(&new, "/leader", "refresh=true&ttl=1000&prevExist=true");
-        match cut_over("2") {
-            Ok(output) => break output,
-            Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
-        }
-    };
+        cut_over("2")
+    });
     assert!(warnings.iter().all(|warning| output.contains(warning)), "{output}");
     assert!(
         output.contains(r"Hidden keys: /_a\n\u{1b}, /_b.") && !output.contains("Stop the etcd now"),
@@ -113,20 +112,19 @@ fn a_member_of_the_etcd_without_a_quorum_is_left() {
     finish(import(&["--from", &etcd.urls(), "--to", &new.client_url])).unwrap();
     cut.send_replace(Some(peers[0].clone()));
 
-    let started = Instant::now();
-    let eventually = |address, request: Request| {
+    let wait_for_success = |address, request: Request| {
         let send = || Connection::with_timeout(address, Duration::from_secs(2)).request(&request);
-        while !send().is_ok_and(|response| response.status < 300) {
-            assert!(started.elapsed() < TIMEOUT, "{}", new.process.log_tail());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        wait_until(&String::from_utf8_lossy(&request.target), || match send() {
+            Ok(response) if response.status < 300 => Ok(()),
+            _ => Err(new.process.log_tail()),
+        });
     };
-    eventually(etcd.addresses[1], Request::put("/v2/keys/a", "value=acknowledged"));
+    wait_for_success(etcd.addresses[1], Request::put("/v2/keys/a", "value=acknowledged"));
     // No request of a client fails, so only the probes can notice the problem.
-    eventually(new.address, Request::get("/v2/keys/a"));
-    eventually(new.address, Request::get("/v2/keys/a?wait=true&waitIndex=1"));
+    wait_for_success(new.address, Request::get("/v2/keys/a"));
+    wait_for_success(new.address, Request::get("/v2/keys/a?wait=true&waitIndex=1"));
     assert_eq!(Connection::new(etcd.addresses[0]).get("/v2/keys/a").unwrap().status, 404, "it is cut off");
-    eventually(new.address, Request::put("/v2/keys/b", "value=forwarded"));
+    wait_for_success(new.address, Request::put("/v2/keys/b", "value=forwarded"));
     let output = finish(import(&["--to", &new.client_url, "--cut-over", "--force"])).unwrap();
     assert!(output.contains("with 2 keys") && !output.contains("Later changes are lost"), "{output}");
 }

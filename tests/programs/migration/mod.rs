@@ -12,6 +12,7 @@ use crate::support::http::{Connection, Request};
 use crate::support::member::{Member, QUORATE, initial_cluster, new_members};
 use crate::support::process::ETCD_FLAGS;
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use load::{Clients, Servers};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -21,7 +22,9 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const KEYS: usize = 2_000;
-const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// For a cluster whose leaders are killed while clients refresh short TTLs.
+const DEFAULT_TIMEOUTS: &[&str] = &["--election-timeout=1000"];
 
 /// Three members that run as processes.
 struct Cluster {
@@ -51,7 +54,8 @@ impl Cluster {
 
     /// Kills the leader with SIGKILL, and starts it again.
     fn kill_and_restart_leader(&mut self) {
-        let leader = self.members.iter_mut().find(|member| member.is_leader()).expect("there is a leader");
+        let at = wait_until("a leader", || self.members.iter().position(Member::is_leader));
+        let leader = &mut self.members[at];
         leader.process.kill();
         std::thread::sleep(Duration::from_millis(500));
         leader.restart();
@@ -120,7 +124,7 @@ fn bulk_values(server: SocketAddr) -> Vec<(String, String, u64, u64)> {
 fn a_migration_under_load_loses_no_write_and_no_event() {
     let keys = std::env::var("MIGRATION_KEYS").map_or(KEYS, |keys| keys.parse().unwrap());
     let mut etcd = Cluster::start("etcd", &ETCD_FLAGS);
-    let mut quorate = Cluster::start(QUORATE, &[]);
+    let mut quorate = Cluster::start(QUORATE, DEFAULT_TIMEOUTS);
     fill(&etcd.addresses, keys);
     let servers = Arc::new(Servers::new(&etcd.addresses));
     let clients = Clients::start(&servers);
@@ -148,14 +152,11 @@ fn a_migration_under_load_loses_no_write_and_no_event() {
     let before = bulk_values(etcd.addresses[0]);
     assert_eq!(before.len(), keys);
 
-    let first_attempt = Instant::now();
-    let (output, duration) = loop {
+    let (output, duration) = wait_until("the cut-over", || {
         let started = Instant::now();
-        match finish(import(&["--to", &to, "--cut-over", "--observe", "1"])) {
-            Ok(output) => break (output, started.elapsed()),
-            Err(error) => assert!(first_attempt.elapsed() < TIMEOUT, "{error}"),
-        }
-    };
+        finish(import(&["--to", &to, "--cut-over", "--observe", "1"]))
+            .map(|output| (output, started.elapsed()))
+    });
     println!("cut over in {duration:?}: {output}");
     etcd.members.clear();
     std::thread::sleep(Duration::from_secs(1));

@@ -7,13 +7,14 @@ use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, samples, tar, v3};
 use crate::support::http::{Connection, Request, Response};
 use crate::support::process::{ETCD_FLAGS, Process, flags};
 use crate::support::single::{Product, Single};
+use crate::support::wait::{HANG_FLAG, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 pub(super) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
@@ -63,12 +64,13 @@ impl Cluster {
     }
 
     pub(super) fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_done(self) {
-            let logs = || self.members.iter().map(Process::log_tail).collect::<Vec<_>>().join("\n\n");
-            assert!(Instant::now() < deadline, "waiting for {what}:\n{}", logs());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait_until(what, || {
+            if is_done(self) {
+                Ok(())
+            } else {
+                Err(self.members.iter().map(Process::log_tail).collect::<Vec<_>>())
+            }
+        });
     }
 
     pub(super) fn restart(&mut self, members: &[usize]) {
@@ -94,8 +96,14 @@ impl Cluster {
         self.request(0, &Request::put(&format!("/v2/keys/{key}"), form)).index().unwrap()
     }
 
+    /// Waits out an election, which a busy machine can cause at any time.
     pub(super) fn get(&self, at: usize, target: &str) -> Value {
-        comparable(self.request(at, &Request::get(target)).json())
+        let response = wait_until(target, || {
+            let response = send(self.address(at), &Request::get(target)).expect("the member responds");
+            if response.status < 500 { Ok(response) } else { Err(response.text()) }
+        });
+        assert_eq!(response.status, 200, "{target}: {}", response.text());
+        comparable(response.json())
     }
 
     fn etcdctl(&self, at: usize, arguments: &str) -> String {
@@ -106,8 +114,10 @@ impl Cluster {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
         command.args([
             "--no-sync",
-            "--timeout=30s",
-            "--total-timeout=30s",
+            "--timeout",
+            HANG_FLAG,
+            "--total-timeout",
+            HANG_FLAG,
             "-u",
             &format!("root:{PASSWORD}"),
         ]);
@@ -227,6 +237,10 @@ fn the_clusters_of_all_releases_continue() {
 
 fn check_upgrade(archive: &Path) {
     let (mut cluster, responses) = Cluster::extract(archive);
+    // Requests get 15 seconds. A longer timeout would make each split vote after a restart expensive.
+    for member in &mut cluster.members {
+        member.command.push("--election-timeout=5000".into());
+    }
     // One member has crashed while it replaced its identity, and another one crashes after that.
     fs::write(cluster.path("m0/member/identity.tmp"), "{\"form").unwrap();
     cluster.members[1].start().unwrap();
@@ -244,7 +258,7 @@ fn check_upgrade(archive: &Path) {
         if let Some(expected) = cluster.v3_responses() {
             check_v3(&cluster, &expected);
         }
-        assert_eq!(cluster.etcdctl(0, "set --ttl 60 /_new value"), "value\n");
+        assert_eq!(cluster.etcdctl(0, "set --ttl 9000 /_new value"), "value\n");
         assert_eq!(cluster.etcdctl(1, "get /_new"), "value\n");
         assert_eq!(cluster.etcdctl(2, "watch --after-index 1 /a/deep/key"), "second\n");
         for _ in 0..45 {
@@ -271,10 +285,19 @@ fn check_wiped_member(archive: &Path) {
     cluster.restart(&[0, 1]);
     if archive.ends_with("2e5577c.tar.gz") {
         cluster.wait("the announcement of the new version", |cluster| {
-            cluster.etcdctl(0, "upgrade status").contains("still have the old program: m2 (")
+            let status = cluster.etcdctl_command(0, "upgrade status").output().unwrap();
+            status.status.success()
+                && String::from_utf8_lossy(&status.stdout).contains("still have the old program: m2 (")
         });
         let mut ctl = Command::new(QUORATE);
-        ctl.args(["ctl", "upgrade", "finish", "--command-timeout=30s", &format!("--user=root:{PASSWORD}")]);
+        ctl.args([
+            "ctl",
+            "upgrade",
+            "finish",
+            "--command-timeout",
+            HANG_FLAG,
+            &format!("--user=root:{PASSWORD}"),
+        ]);
         ctl.arg(format!("--endpoints=http://{}", cluster.address(0)));
         for mut finish in [cluster.etcdctl_command(0, "upgrade finish"), ctl] {
             let output = finish.output().unwrap();

@@ -3,11 +3,12 @@
 use super::cluster::{Cluster, KEYS, QUORATE, random_network};
 use super::secret::{expect_healing, with_secret};
 use super::{extract, recorded, samples, tar};
+use crate::support::process::LONG_ELECTION_TIMEOUT;
+use crate::support::wait::{eventually, wait_for};
 use quorate::{Config, Server};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// Leaves a member that was recovered, and the two voters that were lost before.
@@ -52,9 +53,10 @@ fn lost_voters_follow_a_recorded_recovery() {
 
 /// Starts the only voter of a cluster, and lets it apply its whole log.
 async fn start(data_dir: &Path) -> Server {
-    let config = Config::new("single", data_dir).peer_url(("127.0.0.1", 0)).without_client_port();
+    let mut config = Config::new("single", data_dir).peer_url(("127.0.0.1", 0)).without_client_port();
+    config.election_timeout = LONG_ELECTION_TIMEOUT;
     let server = Server::start(config).await.unwrap();
-    server.ready().await.unwrap();
+    wait_for("the start", server.ready()).await.unwrap();
     server.client().set("/written", "now").await.unwrap();
     server
 }
@@ -86,10 +88,5 @@ async fn a_member_writes_no_founding_before_the_upgrade_is_finished() {
     assert!(!data_dir.join("member/notes/recoveries").exists());
 
     assert!(server.client().finish_upgrade().await.unwrap());
-    let founded = async {
-        while foundings(&server) != [false] {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), founded).await.expect("the leader chooses a founding");
+    eventually("a founding", async || foundings(&server) == [false]).await;
 }

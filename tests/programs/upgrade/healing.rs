@@ -2,7 +2,7 @@
 //! members, and each kind of automatic change.
 
 use super::limits::quorate;
-use super::{CHECKPOINT, extract, recorded, samples, tar};
+use super::{CHECKPOINT, DEFAULT_ELECTION, extract, recorded, samples, tar};
 use crate::support::single::{Product, Single};
 use crate::support::wait::wait_until;
 use rustix::process::Signal;
@@ -31,7 +31,10 @@ fn record() {
     let token = format!("--discovery={}", url.replace("http://test", &service.client_url));
     let start = |name: &str| {
         let name = format!("--name={name}");
-        Single::start(Product::Quorate, &[CHECKPOINT, "--initial-cluster=", &token, &name, "--zone=z"])
+        Single::start(
+            Product::Quorate,
+            &[CHECKPOINT, DEFAULT_ELECTION, "--initial-cluster=", &token, &name, "--zone=z"],
+        )
     };
     let founder = start("founder");
     let mut member = start("m1");
@@ -62,7 +65,7 @@ fn record() {
 #[test]
 fn members_keep_their_roles_and_the_cluster_its_settings() {
     for sample in samples("healing") {
-        let member = Single::start_with(Product::Quorate, &[], |dir| extract(&sample, dir));
+        let member = Single::start_with(Product::Quorate, &[DEFAULT_ELECTION], |dir| extract(&sample, dir));
         let settings = fs::read_to_string(member.data_dir.join("healing.txt")).unwrap();
         assert!(settings.contains("max members:   9") && settings.contains("closed"), "{settings}");
         assert_eq!(run(&member, "healing"), settings);

@@ -6,7 +6,7 @@ use super::{extract, recorded, samples, tar};
 use crate::support::http::Request;
 use crate::support::process::Process;
 use crate::support::single::{Product, Single};
-use crate::support::wait::wait_until;
+use crate::support::wait::{HANG_FLAG, wait_until};
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -26,6 +26,7 @@ user log: 7 requests per second on each member
 /// Runs the program in `dir`, and returns its output if it succeeds.
 pub(super) fn quorate(dir: &Path, url: &str, line: &str) -> Result<String, String> {
     let mut command = Command::new(QUORATE);
+    command.env("ETCDCTL_COMMAND_TIMEOUT", HANG_FLAG);
     let output =
         command.args(line.split(' ')).current_dir(dir).env("ETCDCTL_ENDPOINTS", url).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

@@ -17,10 +17,10 @@ mod v3;
 
 use crate::support::http::{Connection, Request, Response};
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 /// The password is not secret. `cm9vdDpwYXNzd29yZC1vZi1yb290` is its Base64 form with the name.
 const PASSWORD: &str = "password-of-root";
@@ -29,6 +29,9 @@ const CREDENTIALS: &str = "Basic cm9vdDpwYXNzd29yZC1vZi1yb290";
 /// Number of writes between two checkpoints, so that the recorded state is partly in a checkpoint and
 /// partly in the log.
 const CHECKPOINT: &str = "--snapshot-count=20";
+
+/// For members with self-healing, which counts in election timeouts.
+const DEFAULT_ELECTION: &str = "--election-timeout=1000";
 
 fn recorded() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded")
@@ -75,7 +78,7 @@ fn record() {
     put("/v2/keys/_hidden/key", "value=hidden");
     put("/v2/keys/empty", "dir=true");
     put("/v2/keys/expired", "value=soon&ttl=1");
-    std::thread::sleep(Duration::from_millis(1500));
+    wait_until("the expiry", || get(&mut member.connect(), "/v2/keys/expired").status == 404);
     put("/v2/keys/service", "value=10.0.0.1%3A80&ttl=1000000");
     for number in 0..30 {
         put(&format!("/v2/keys/many/{number}"), &format!("value={number}"));

@@ -1,7 +1,7 @@
 //! This version opens what command version 7 has brought: a place beyond the limit for a missing zone.
 
 use super::limits::quorate;
-use super::{extract, recorded, samples, tar};
+use super::{DEFAULT_ELECTION, extract, recorded, samples, tar};
 use crate::support::single::{Product, Single};
 use crate::support::wait::wait_until;
 
@@ -26,7 +26,7 @@ fn record() {
     let token = format!("--discovery={}", url.replace("http://test", &service.client_url));
     let start = |name: &str, zone: &str| {
         let (name, zone) = (format!("--name={name}"), format!("--zone={zone}"));
-        Single::start(Product::Quorate, &["--initial-cluster=", &token, &name, &zone])
+        Single::start(Product::Quorate, &[DEFAULT_ELECTION, "--initial-cluster=", &token, &name, &zone])
     };
     let mut member = start("m1", "");
     quorate(&member.data_dir, &member.client_url, "healing --max-members 2 --vote-delay 20min").unwrap();
@@ -45,7 +45,7 @@ fn record() {
 #[test]
 fn a_machine_of_a_missing_zone_keeps_its_place_beyond_the_limit() {
     for sample in samples("places") {
-        let member = Single::start_with(Product::Quorate, &[], |dir| extract(&sample, dir));
+        let member = Single::start_with(Product::Quorate, &[DEFAULT_ELECTION], |dir| extract(&sample, dir));
         // The write comes after all entries of the log.
         quorate(&member.data_dir, &member.client_url, "ctl put /key v").unwrap();
         assert_eq!(names(&member), ["m1", "spare", "zoned"]);

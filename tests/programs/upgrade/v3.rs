@@ -3,11 +3,11 @@
 use super::{recorded, tar};
 use crate::support::http::{Connection, Request};
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 /// The first half of the writes is in a checkpoint, and the second one only in the log.
 const CHECKPOINT: &str = "--snapshot-count=20";
@@ -81,10 +81,9 @@ fn record() {
     for _ in 0..5 {
         call(connection, "lease/keepalive", &json!({"ID": 2}));
     }
-    while !connection.get("/metrics").unwrap().text().contains("quorate_checkpoint_duration_seconds_count 1")
-    {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait_until("a checkpoint", || {
+        connection.get("/metrics").unwrap().text().contains("quorate_checkpoint_duration_seconds_count 1")
+    });
     write(connection, "/log", 3);
     let archive = recorded().join(concat!("v3/", env!("CARGO_PKG_VERSION"), ".tar.gz"));
     fs::create_dir_all(archive.parent().unwrap()).unwrap();
