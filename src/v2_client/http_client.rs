@@ -35,9 +35,13 @@ pub(super) fn plain_client() -> Result<reqwest::Client, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Returns a client for https.
-pub(super) fn tls_client(tls: &ClientTls) -> Result<reqwest::Client, String> {
+/// Returns a client for https, whose requests may take `timeout`.
+///
+/// Connecting includes the TLS handshake, which is slow if either host is busy. So it may take a quarter
+/// of a long timeout, which leaves time for other endpoints.
+pub(super) fn tls_client(tls: &ClientTls, timeout: Option<Duration>) -> Result<reqwest::Client, String> {
     configure(reqwest::Client::builder())
+        .connect_timeout(CONNECT_TIMEOUT.max(timeout.unwrap_or_default() / 4))
         .tls_backend_preconfigured(tls.config()?)
         .build()
         .map_err(|error| error.to_string())

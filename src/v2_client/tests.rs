@@ -481,3 +481,14 @@ async fn the_error_names_the_right_scheme() {
         assert!(failures[0].text.ends_with(expected), "{}", failures[0].text);
     }
 }
+
+#[tokio::test]
+async fn a_long_timeout_also_extends_the_tls_handshake() {
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let authority = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
+    let builder = Client::builder().timeout(Duration::from_secs(8)).ca_pem(authority);
+    let client = builder.build([format!("https://{}", silent.local_addr().unwrap())]).unwrap();
+    let started = std::time::Instant::now();
+    client.get("/a", &GetOptions::default()).await.unwrap_err();
+    assert!(started.elapsed() >= Duration::from_secs(2));
+}

@@ -306,7 +306,8 @@ impl Transport {
         if url.scheme() != "https" {
             return Ok(&self.plain);
         }
-        let client = self.tls.get_or_init(|| tls_client(&self.settings.tls));
+        let timeout = self.settings.timeout.into_iter().chain(self.settings.total_timeout).min();
+        let client = self.tls.get_or_init(|| tls_client(&self.settings.tls, timeout));
         client.as_ref().map_err(|reason| Error::InvalidConfig(reason.clone()))
     }
 }
