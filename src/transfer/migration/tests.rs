@@ -31,6 +31,8 @@ enum Fault {
     Silent,
     /// Events arrive in two parts. Simultaneous ones delay each other.
     SlowLink,
+    /// Each event arrives 200 ms after the head of its response.
+    LateEvents,
     /// Each request makes the etcd forget two events.
     Forgetful,
 }
@@ -127,6 +129,9 @@ impl FakeEtcd {
             // Until the client gives up.
             return stream.read(&mut [0]).await.map(drop);
         }
+        if fault == Fault::LateEvents {
+            sleep(Duration::from_millis(200)).await;
+        }
         let (first_part, rest) = body.split_at(body.len() / 2);
         if is_slow {
             if self.state.lock().unwrap().requests > number {
@@ -183,7 +188,18 @@ impl Cluster {
 
 #[tokio::test]
 async fn a_slow_link_hides_no_event() {
-    let etcd = FakeEtcd::start(4, 10, Fault::SlowLink).await;
+    expect_all_events(Fault::SlowLink).await;
+}
+
+/// The copier takes half a second of silence after the head for "no event"; see `deploy/migrate.md`.
+#[tokio::test]
+#[ignore = "needs an idle machine: tests/run timed"]
+async fn timed_a_late_event_is_not_skipped() {
+    expect_all_events(Fault::LateEvents).await;
+}
+
+async fn expect_all_events(fault: Fault) {
+    let etcd = FakeEtcd::start(4, 10, fault).await;
     let etcd = Etcd::new(&[etcd.url], "", &TlsFiles::default()).unwrap();
     let (sender, mut changes) = queue(1 << 20);
     let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
