@@ -452,6 +452,35 @@ fn the_reference_has_all_routes_parameters_and_error_codes() {
     }
 }
 
+/// The lines of test code that compare the clock with a deadline, outside of functions named `timed_*`.
+fn deadlines(code: &str) -> Vec<&str> {
+    let mut is_timed = false;
+    let is_deadline = |line: &&str| {
+        if let Some((_, name)) = line.split_once("fn ") {
+            is_timed = name.starts_with("timed_");
+        }
+        !is_timed && [".elapsed() <", "Instant::now() <"].iter().any(|bound| line.contains(bound))
+    };
+    code.lines().filter(is_deadline).collect()
+}
+
+#[test]
+fn only_timed_tests_have_an_upper_bound_of_time() {
+    assert_eq!(deadlines("fn timed_a() {\na.elapsed() < A\nfn b() {\nb.elapsed() < B"), ["b.elapsed() < B"]);
+    let folders = ["src", "tests/embedded", "tests/programs", "tests/support"];
+    for path in folders.into_iter().flat_map(|folder| find_files(&root().join(folder), "rs")) {
+        let text = fs::read_to_string(&path).unwrap();
+        let product =
+            if is_test(path.strip_prefix(root()).unwrap()) { 0 } else { read_without_tests(&path).len() };
+        let found = deadlines(&text[product..]);
+        assert!(
+            found.is_empty(),
+            "{} has {found:?}; see \"Time in tests\" in tests/README.md",
+            path.display()
+        );
+    }
+}
+
 #[test]
 fn imports_are_found() {
     assert_eq!(use_paths("crate::a::{b::{C, D}, e}"), ["crate::a::b::C", "crate::a::b::D", "crate::a::e"]);
