@@ -13,7 +13,7 @@
 //! Threads:
 //! - The core thread runs the driver and the connections to the other members, so that clients
 //!   cannot delay a heartbeat.
-//! - The log thread writes the log. Checkpoints have a thread with low priority.
+//! - The log thread writes the log. Checkpoints have a thread of their own.
 //! - The watch thread sends events to watchers.
 //! - Clients are served on the runtime of the caller. While only a few clients are active, the core
 //!   thread serves their short requests, which is faster (`frontend::shared::affinity`).

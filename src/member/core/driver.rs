@@ -517,7 +517,9 @@ impl Driver {
         let state = self.replica.state();
         self.checkpoint_may_pause.take_if(|_| self.checkpoint_plan.is_late());
         let (free_bytes, now) = (self.context.space.free_bytes(), self.context.clock.now());
-        let Some(priority) = self.checkpoint_plan.begin_if_due(state, free_bytes, now) else { return };
+        if self.checkpoint_plan.begin_if_due(state, free_bytes, now).is_none() {
+            return;
+        }
         let (sender, may_pause) = crossbeam_channel::bounded(0);
         self.checkpoint_may_pause = Some(sender);
         self.checkpoint_thread = checkpoint::write_in_background(
@@ -525,7 +527,6 @@ impl Driver {
             state.clone(),
             self.context.driver_sender.clone(),
             Arc::clone(&self.context.stats),
-            priority,
             may_pause,
         );
         if self.checkpoint_thread.has_started() {

@@ -1,7 +1,6 @@
 //! Writes checkpoints in the background.
 
 use super::background::BackgroundThread;
-use super::checkpoint_plan::CheckpointPriority;
 use crate::member::core::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
@@ -41,20 +40,19 @@ impl<I: Iterator> Iterator for Throttled<I> {
 }
 
 /// Writes a checkpoint on a separate thread, and sends the result to the driver.
+///
+/// The thread keeps the normal scheduling priority. A shutdown, a snapshot or writes may have to wait
+/// for it, and without privileges a lowered priority cannot be raised again.
 pub(crate) fn write_in_background(
     checkpoints: Arc<Checkpoints>,
     state: State,
     driver: mpsc::Sender<DriverInput>,
     stats: Arc<ServerStats>,
-    priority: CheckpointPriority,
     may_pause: Receiver<()>,
 ) -> BackgroundThread {
     let work = move || {
         let at = state.applied;
         let started = Instant::now();
-        if priority == CheckpointPriority::Gentle {
-            crate::system::lower_thread_priority();
-        }
         let progress = Progress::start("writing a checkpoint", "keys");
         let records = state.into_records().inspect(|record| progress.count(record));
         let records = Throttled { records, resumed: started, may_pause };

@@ -54,7 +54,7 @@ impl CheckpointPolicy {
 /// How much of the processor a checkpoint takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointPriority {
-    /// It has a low priority, and pauses until it [is late](CheckpointPlan::is_late).
+    /// It pauses until it [is late](CheckpointPlan::is_late).
     Gentle,
     /// The log grows too fast for that.
     Urgent,
