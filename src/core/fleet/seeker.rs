@@ -20,6 +20,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// other founders, which do not answer yet.
 const FOUNDING_TIMEOUTS: u32 = 3;
 
+/// With a list, each silent round doubles that wait up to this number. Otherwise, a busy machine that always
+/// answers too late would prevent the bootstrap.
+const FOUNDING_TIMEOUTS_MAX: u32 = 12;
+
 const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
     certificate for members, or run `quorate healing --newcomers open` as root";
 
@@ -43,6 +47,8 @@ pub(super) struct Seeker {
     /// Why the token has been of no use in this round.
     token_failure: Option<String>,
     awaited: Awaited,
+    /// See [`FOUNDING_TIMEOUTS`].
+    founding_timeouts: u32,
 }
 
 /// The purpose of the present question.
@@ -67,6 +73,7 @@ impl Seeker {
             skips_token: false,
             token_failure: None,
             awaited: Awaited::Place,
+            founding_timeouts: FOUNDING_TIMEOUTS,
         }
     }
 
@@ -94,7 +101,7 @@ impl Seeker {
             }
             (Event::Answered { answer, .. }, _) => self.on_answer(known, now, &answer),
             (Event::Unanswered(failure), Awaited::SignOfCluster(found)) => {
-                Self::found_if_all_agree(known, &failure, found)
+                self.found_if_all_agree(known, &failure, found)
             }
             (Event::Unanswered(_), Awaited::CertifiedClientPort) => {
                 Action::Quit(Refusal::Refused(NOT_CERTIFIED.into()))
@@ -165,17 +172,22 @@ impl Seeker {
     }
 
     /// No member has answered. A machine with a list founds only if all others have said that they are empty.
-    fn found_if_all_agree(known: &mut Knowledge, failure: &NoAnswer, found: Action) -> Action {
+    fn found_if_all_agree(&mut self, known: &mut Knowledge, failure: &NoAnswer, found: Action) -> Action {
         let is_missing =
             |url: &&String| !known.request.peer_urls.contains(url) && !failure.empty.contains(url);
+        let mut has_silent = false;
         let describe = |url: &String| {
             let prefix = format!("{url}: ");
             let reason = failure.reasons.iter().filter_map(|reason| reason.strip_prefix(&prefix)).min();
+            has_silent |= reason.is_none();
             format!("{} ({})", known.describe(url), reason.unwrap_or("it does not answer"))
         };
         let missing: Vec<String> = known.list.iter().filter(is_missing).map(describe).collect();
         if missing.is_empty() {
             return found;
+        }
+        if has_silent {
+            self.founding_timeouts = FOUNDING_TIMEOUTS_MAX.min(2 * self.founding_timeouts);
         }
         known.problem = format!(
             "a new cluster needs all machines of the list: waiting for {}. Start all of them, with the same list, \
@@ -220,7 +232,7 @@ impl Seeker {
             return found;
         }
         self.awaited = Awaited::SignOfCluster(found);
-        let limit = Some(known.timeouts(FOUNDING_TIMEOUTS));
+        let limit = Some(known.timeouts(self.founding_timeouts));
         let mut question = Question { at_once: true, limit, ..known.question() };
         // A place needs a leader, so that answer could come too late, and an open token would become a second
         // cluster. A founder of the token asks for its place, because only that answer says whether it has run.

@@ -270,6 +270,20 @@ fn a_founder_that_waits_gives_the_present_reason() {
 }
 
 #[test]
+fn a_silent_machine_of_the_list_gets_more_time_in_each_round() {
+    for (script, seconds) in [
+        ("listed b-differs", 3),
+        ("listed a-empty", 6),
+        ("listed silent woke a-empty", 12),
+        ("listed silent woke silent woke silent", 12),
+    ] {
+        let action = play(script).0.step(Duration::from_secs(60), event("woke"));
+        let Action::Ask(question) = action else { panic!("{script}: {action:?}") };
+        assert_eq!(question.limit, Some(Duration::from_secs(seconds)), "{script}");
+    }
+}
+
+#[test]
 fn only_a_registered_founder_may_be_alone() {
     for (script, expected) in [
         ("empty later", Readiness::Needed),

@@ -5,7 +5,7 @@ use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
 use crate::names;
 use crate::server::config::{Config, HttpUrl};
-use crate::server::start::peer_client::{PeerClient, read_body};
+use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
 use crate::server::tls::TlsPorts;
 use crate::text::printable;
 use arc_swap::ArcSwapOption;
@@ -120,8 +120,7 @@ impl JoinClient {
         }
         contacts.shuffle(&mut rand::rng());
 
-        let ask =
-            |contact: Contact| async move { (self.ask_one(&contact, &question.request).await, contact.0) };
+        let ask = |contact: Contact| async move { (self.ask_one(&contact, question).await, contact.0) };
         let mut asked = FuturesUnordered::new();
         if question.at_once {
             asked.extend(contacts.drain(..).map(ask));
@@ -152,7 +151,8 @@ impl JoinClient {
         }
     }
 
-    async fn ask_one(&self, contact: &Contact, request: &JoinRequest) -> Result<Reply, String> {
+    async fn ask_one(&self, contact: &Contact, question: &Question) -> Result<Reply, String> {
+        let request = &question.request;
         let describe = |error| self.http.describe(error);
         let (client, base) = self.http.for_peer(&contact.0, contact.1).map_err(describe)?;
         let url = format!("{base}{PATH}");
@@ -164,7 +164,9 @@ impl JoinClient {
             return Ok(reply);
         }
 
-        let response = client.get(&url).send().await.map_err(describe)?;
+        // If the question has a limit, that limit ends the wait first.
+        let time = REQUEST_TIMEOUT + question.limit.unwrap_or_default();
+        let response = client.get(&url).timeout(time).send().await.map_err(describe)?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(Reply::NoProtocol);
         }
