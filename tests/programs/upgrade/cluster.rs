@@ -216,23 +216,26 @@ fn write_history(cluster: &mut Cluster) -> u64 {
     cluster.put("a/deep/key", "value=second&prevValue=first")
 }
 
-/// The archives run at the same time, because their clusters mostly wait for elections.
+/// Three archives run at a time, because their clusters often wait for elections. All of them together
+/// would starve each other on a slow machine.
 #[test]
 fn the_clusters_of_all_releases_continue() {
     let archives = samples("clusters");
     assert!(archives.len() >= 3);
-    std::thread::scope(|scope| {
-        for archive in &archives {
-            // A panic names its thread.
-            let thread = std::thread::Builder::new().name(archive.display().to_string());
-            let check = || {
-                check_upgrade(archive);
-                check_wiped_member(archive);
-                check_backups(archive);
-            };
-            thread.spawn_scoped(scope, check).unwrap();
-        }
-    });
+    for group in archives.chunks(3) {
+        std::thread::scope(|scope| {
+            for archive in group {
+                // A panic names its thread.
+                let thread = std::thread::Builder::new().name(archive.display().to_string());
+                let check = || {
+                    check_upgrade(archive);
+                    check_wiped_member(archive);
+                    check_backups(archive);
+                };
+                thread.spawn_scoped(scope, check).unwrap();
+            }
+        });
+    }
 }
 
 fn check_upgrade(archive: &Path) {
