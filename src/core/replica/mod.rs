@@ -36,6 +36,7 @@
 //! The server decides when to take a checkpoint; `storage` writes it.
 
 mod admission;
+mod borrowed;
 mod config;
 mod core;
 mod effects;

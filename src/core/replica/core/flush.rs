@@ -30,7 +30,7 @@ impl Replica {
             self.apply_committed(now)?;
             self.update_status(now);
             self.submit_requests(now);
-            if !self.log.has_work(&mut self.node) {
+            if !self.log.has_work(&self.node) {
                 break;
             }
             self.process_ready(now)?;
@@ -52,7 +52,7 @@ impl Replica {
             && self.participant.may_vote(&self.node)
         {
             // If this fails, this member campaigns after the normal timeout.
-            let _ = self.node.raw_mut().campaign();
+            let _ = self.node.campaign();
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 impl Replica {
     pub(super) fn process_ready(&mut self, now: Duration) -> Result<(), FatalError> {
         // A snapshot comes first, because the entries of the same `Ready` follow it.
-        let mut ready = self.node.raw_mut().ready();
+        let mut ready = self.node.ready();
         let mut install = None;
         if !ready.snapshot().is_empty() {
             install = Some(self.install_snapshot(ready.snapshot().get_metadata().index, now)?);
@@ -24,7 +24,7 @@ impl Replica {
         // the disk.
         self.send(ready.take_messages());
         let promises_disk = self.send_without_fsync(ready.take_persisted_messages());
-        self.node.raw_mut().advance_append_async(ready);
+        self.node.advance_append_async(ready);
         let released = self.log.write(&mut self.node, &mut self.effects, now, write, promises_disk);
         self.send(released);
 

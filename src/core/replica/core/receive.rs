@@ -2,9 +2,9 @@
 
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
+use crate::replica::borrowed;
 use crate::replica::core::Replica;
 use crate::replica::elections;
-use crate::replica::handover::placement::BY_OPERATOR;
 use crate::replica::peers::validate::is_valid_message;
 use crate::replica::replication;
 use crate::replica::requests::read_index;
@@ -73,11 +73,10 @@ impl Replica {
             return;
         }
 
-        let has_only_commit = self.contains_only_commit(&message);
-        // `raft` returns an error for messages that no longer concern this member.
-        let _ = self.node.raw_mut().step(message);
-        if has_only_commit {
-            self.drop_last_acknowledgement();
+        if self.contains_only_commit(&message) {
+            self.node.step_without_acknowledgement(message);
+        } else {
+            self.node.step(message);
         }
     }
 
@@ -160,13 +159,17 @@ impl Replica {
     /// The leader asks this member to campaign at once.
     fn admit_transfer(&mut self, now: Duration, request: &Message) -> bool {
         let may_campaign = elections::may_campaign(&self.node, &self.log, &self.participant);
-        if may_campaign && request.context == BY_OPERATOR {
+        if may_campaign && borrowed::is_by_operator(request) {
             self.on_chosen(now, request.term + 1);
         }
         may_campaign
     }
 
     /// Whether an append contains a new commit index and nothing that must be acknowledged.
+    ///
+    /// The answer would tell the leader nothing new, and each follower would send one per commit. If
+    /// an earlier acknowledgement was lost, the leader sends an append without a new commit index
+    /// after the next heartbeat, and gets an answer to that.
     fn contains_only_commit(&self, message: &Message) -> bool {
         let log = &self.node.raft().raft_log;
         message.get_msg_type() == MessageType::MsgAppend
@@ -174,17 +177,6 @@ impl Replica {
             && message.term == self.node.raft().term
             && message.index == log.last_index()
             && message.commit > log.committed
-    }
-
-    /// Removes raft's answer to an append that contained only a new commit index. The answer has no
-    /// new information for the leader, and each follower would send one per commit. If an earlier
-    /// acknowledgement was lost, the leader sends an append without a new commit index after the
-    /// next heartbeat, and gets an answer to that.
-    fn drop_last_acknowledgement(&mut self) {
-        let answer = self.node.raft().msgs.last();
-        if answer.is_some_and(|m| m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject) {
-            self.node.raft_mut().msgs.pop();
-        }
     }
 
     /// Processes the status of the leader, or the report of a follower, which has the same form.

@@ -1,8 +1,8 @@
 //! Sends raft's messages, with what the parts add to them.
 
+use crate::replica::borrowed;
 use crate::replica::core::Replica;
 use crate::replica::effects::SnapshotToSend;
-use crate::replica::handover::placement::BY_OPERATOR;
 use crate::replica::participation::Participant;
 use raft::eraftpb::{Message, MessageType};
 
@@ -42,7 +42,7 @@ impl Replica {
                     self.ttl.early_ack_note().add_to_vote(&mut message);
                 }
                 (MessageType::MsgTimeoutNow, Some(leader)) if leader.is_moving_to(message.to) => {
-                    message.context = BY_OPERATOR.into();
+                    borrowed::set_by_operator(&mut message);
                 }
                 (MessageType::MsgAppend, Some(leader)) => {
                     leader.replication().shorten_repeated_probe(&self.node, &mut message);

@@ -37,9 +37,9 @@ impl Replica {
         }
         if !self.has_keys() && message.term < self.node.raft().term {
             // `raft` would ignore a former leader. Its snapshot is committed nevertheless.
-            self.node.raft_mut().restore(message.take_snapshot());
+            self.node.restore_from_former_leader(message.take_snapshot());
         } else {
-            let _ = self.node.raw_mut().step(message);
+            self.node.step(message);
         }
 
         // `raft` ignores a snapshot that is older than its log. It may also have accepted an

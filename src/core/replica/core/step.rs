@@ -76,7 +76,7 @@ impl Replica {
             Input::SnapshotSent { peer, ok } => self.on_snapshot_sent(peer, ok),
             Input::Connected { peer } => self.on_connected(peer),
             Input::Unreachable { peer } => self.on_unreachable(peer),
-            Input::MessagesLost { peer } => self.node.raw_mut().report_unreachable(peer),
+            Input::MessagesLost { peer } => self.node.report_unreachable(peer),
             Input::PortClosed { peer } => self.on_port_closed(now, peer),
 
             // Doubts whether this member belongs to its cluster.
@@ -147,10 +147,10 @@ impl Replica {
             Input::Persisted { number } => self.on_persisted(now, number),
             Input::LogRead { peer, read } => self.on_log_read(peer, read),
             Input::SnapshotSent { peer, .. } => {
-                self.node.raw_mut().report_snapshot(peer, SnapshotStatus::Failure);
+                self.node.report_snapshot(peer, SnapshotStatus::Failure);
             }
             Input::Unreachable { peer } => self.on_unreachable(peer),
-            Input::MessagesLost { peer } => self.node.raw_mut().report_unreachable(peer),
+            Input::MessagesLost { peer } => self.node.report_unreachable(peer),
             Input::Connected { peer } => self.on_connected(peer),
             Input::DiskSpace { low } => self.set_disk_space(low),
             // Nothing else replaces the dropped keys. It is installed when the suspension ends.
@@ -203,7 +203,7 @@ impl Replica {
 
     fn on_unreachable(&mut self, peer: u64) {
         self.peers.on_unreachable(peer);
-        self.node.raw_mut().report_unreachable(peer);
+        self.node.report_unreachable(peer);
     }
 
     fn on_port_closed(&mut self, now: Duration, peer: u64) {
@@ -224,7 +224,7 @@ impl Replica {
             leader.replication().on_snapshot_sent(&self.node, peer);
         }
         let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.node.raw_mut().report_snapshot(peer, status);
+        self.node.report_snapshot(peer, status);
     }
 
     fn on_persisted(&mut self, now: Duration, number: u64) {

@@ -44,7 +44,7 @@ impl Elections {
         let mut early = Some(rng.random_range(1..=EARLY_CAMPAIGN_TICKS));
         if node.is_single_voter() && node.state().members.len() < 2 {
             early = None;
-            node.raw_mut().campaign()?;
+            node.campaign()?;
         }
         let drawn_for = (u64::MAX, StateRole::Follower, 0);
         Ok(Self {
@@ -79,7 +79,7 @@ impl Elections {
         now: Duration,
     ) {
         self.draw_timeout(node, rng);
-        node.raw_mut().tick();
+        node.tick();
         self.failover.tick(node, now);
         self.campaign_early(node, peers, participant);
     }
@@ -90,13 +90,13 @@ impl Elections {
         let ticks = node.config().election_ticks;
         // The turns of `failover` come first.
         let shortest = if failover::has_leader(node) { ticks + ticks / 2 } else { ticks };
-        let raft = node.raft_mut();
+        let raft = node.raft();
         let current = (raft.term, raft.state, raft.leader_id);
         if self.drawn_for != current {
             self.drawn_for = current;
             self.timeout = rng.random_range(shortest..2 * ticks);
         }
-        raft.set_randomized_election_timeout(self.timeout);
+        node.set_election_timeout(self.timeout);
     }
 
     fn campaign_early(&mut self, node: &mut RaftNode, peers: &Peers, participant: &Participant) {
@@ -117,7 +117,7 @@ impl Elections {
         }
         self.early = None;
         // If this fails, this member campaigns after the normal timeout.
-        let _ = node.raw_mut().campaign();
+        let _ = node.campaign();
     }
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn may_campaign(node: &RaftNode, log: &Log, participant: &Participant
 /// After an election timeout without contact, the member forgets its leader. Otherwise `raft`
 /// would ignore all vote requests, even those of the same leader after a restart.
 pub(crate) fn tick_without_campaign(node: &mut RaftNode, participant: &Participant) {
-    node.raft_mut().election_elapsed += 1;
+    node.tick_election_timer();
     let raft = node.raft();
     if raft.leader_id != raft::INVALID_ID && raft.election_elapsed >= node.config().election_ticks {
         participant.forget_leader(node);

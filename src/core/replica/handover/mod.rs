@@ -119,7 +119,7 @@ impl Handover {
     fn transfer_to(&mut self, node: &mut RaftNode, peers: &Peers, accept: impl Fn(u64) -> bool) -> bool {
         let Some(successor) = best_successor(node, peers, accept) else { return false };
         self.wanted = None;
-        node.raw_mut().transfer_leader(successor);
+        node.transfer_leader(successor);
         true
     }
 
@@ -259,7 +259,7 @@ pub(crate) fn resign_if_stalled(node: &mut RaftNode, peers: &Peers, effects: &mu
 fn probe_disks(node: &mut RaftNode) {
     if node.committed() == node.last_index() {
         // This fails if this leader is about to step down.
-        let _ = node.raw_mut().propose(Vec::new(), Vec::new());
+        let _ = node.propose(Vec::new());
     }
 }
 

@@ -4,9 +4,6 @@ use crate::replica::peers::links::Standing;
 use std::fmt;
 use std::time::Duration;
 
-/// The context of a `MsgTimeoutNow` after `move-leader`.
-pub(crate) const BY_OPERATOR: &[u8] = b"move-leader";
-
 /// A leader is slow if it needs more than this many times as long as others.
 pub(crate) const RATIO: u32 = 4;
 

@@ -218,7 +218,7 @@ impl Proposer<'_, '_> {
         let session = self.parts.requests.session();
         let followers_wait =
             self.removal_needs_entry() || entry.batches.iter().any(|batch| batch.session != session);
-        if self.parts.node.raw_mut().propose(vec![], entry.encode_to_vec()).is_err() {
+        if self.parts.node.propose(entry.encode_to_vec()).is_err() {
             self.queue.on_dropped();
             return false;
         }

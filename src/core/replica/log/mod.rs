@@ -110,8 +110,8 @@ impl Log {
     }
 
     /// Whether there is a `Ready` to process, or a commit index to write.
-    pub(crate) fn has_work(&self, node: &mut RaftNode) -> bool {
-        self.is_commit_due || node.raw_mut().has_ready()
+    pub(crate) fn has_work(&self, node: &RaftNode) -> bool {
+        self.is_commit_due || node.has_ready()
     }
 
     /// Adds the entries of a `Ready` to the log in memory, and queues its committed entries. Returns what
@@ -155,7 +155,7 @@ impl Log {
     ) -> Vec<Message> {
         let is_empty = write.entries.is_empty() && write.hard_state.is_none() && write.install.is_none();
         if is_empty && !self.writes.in_progress() {
-            node.raw_mut().on_persist_ready(write.number);
+            node.on_persist_ready(write.number);
             self.writes.assert_votes_are_durable(&messages);
             return messages;
         }
@@ -179,12 +179,9 @@ impl Log {
 
         // Tell `raft` before the messages are sent. Otherwise this member could win an election
         // while `raft` still considers some of its entries unpersisted, and `raft` would panic.
-        let raw = node.raw_mut();
-        raw.on_persist_ready(number);
+        node.on_persist_ready(number);
         if let Some(index) = installed {
-            // `raft` learns that a snapshot is applied only after it is on disk. This member may
-            // have applied later entries by then.
-            raw.advance_apply_to(index.max(raw.raft.raft_log.applied));
+            node.on_snapshot_persisted(index);
         }
         self.writes.release(number)
     }
@@ -196,7 +193,7 @@ impl Log {
         let waits = raft.raft_log.committed > raft.raft_log.persisted || !self.unapplied.is_empty();
         let is_needed = self.writes.is_disk_full() || (waits && self.disk.is_lagging(now));
         if is_needed && raft.state == StateRole::Follower && self.writes.is_appending() {
-            node.raw_mut().on_persist_ready(self.writes.presume_persisted());
+            node.presume_persisted(self.writes.presume_persisted());
         }
     }
 

@@ -248,7 +248,7 @@ fn propose_configuration(node: &mut RaftNode, mut configuration: ConfChangeV2, b
     let entry = CommandEntry { version: batch.version, batches: vec![batch], ..CommandEntry::default() };
     configuration.set_context(entry.encode_to_vec().into());
     // This fails if this leader is about to step down. The origin then sends the request again.
-    let _ = node.raw_mut().propose_conf_change(vec![], configuration);
+    let _ = node.propose_conf_change(configuration);
 }
 
 /// Whether another member lacks entries that it has acknowledged, because it was restored from a

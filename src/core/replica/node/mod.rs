@@ -1,4 +1,9 @@
 //! Raft and the state machine that it drives. The other parts of the core are built around them.
+//!
+//! Only this module can change `raft`: `drive` has the ordinary calls, and `overrides` all others.
+
+mod drive;
+mod overrides;
 
 use crate::proto::command::Change;
 use crate::replica::config::{Recovered, ReplicaConfig};
@@ -117,12 +122,9 @@ impl RaftNode {
         &self.raw.raft
     }
 
+    #[cfg(test)]
     pub(crate) fn raft_mut(&mut self) -> &mut Raft<MemLog> {
         &mut self.raw.raft
-    }
-
-    pub(crate) fn raw_mut(&mut self) -> &mut RawNode<MemLog> {
-        &mut self.raw
     }
 
     /// The entries in memory. It lacks the newest ones until their `Ready` is processed.
@@ -174,11 +176,6 @@ impl RaftNode {
     /// Whether this leader is transferring its leadership.
     pub(crate) fn is_transferring(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()
-    }
-
-    /// Makes this member a follower without a leader, in the same term. It accepts vote requests again.
-    pub(crate) fn become_leaderless(&mut self) {
-        self.raw.raft.become_follower(self.raw.raft.term, raft::INVALID_ID);
     }
 
     pub(crate) fn state(&self) -> &State {

@@ -19,8 +19,7 @@
 //!   the follower (`LeaderStatus.matched`).
 //! - At most once per second, a log entry records the last index on the disk of each member
 //!   (`Entry.acknowledged`). All members know these indexes, also after a restart. A candidate
-//!   sends the voter's index in its vote request, in the field `reject_hint`, which `raft` does not
-//!   use there.
+//!   sends the voter's index in its vote request.
 //!
 //! `raft` does not expect a follower to lose entries, and would continue after them. So a leader
 //! that detects the loss restarts replication to this follower.
@@ -42,6 +41,7 @@
 //! In both cases there are two histories, which `split` detects when their members meet.
 
 use crate::proto::peer::{LeaderStatus, Report};
+use crate::replica::borrowed;
 use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
@@ -84,7 +84,8 @@ impl Participant {
 
     /// Adds to a vote request the last log index that the voter was known to have on disk.
     pub(crate) fn add_acknowledged(node: &RaftNode, request: &mut Message) {
-        request.reject_hint = node.state().acknowledged.get(&request.to).copied().unwrap_or(0);
+        let index = node.state().acknowledged.get(&request.to).copied().unwrap_or(0);
+        borrowed::set_acknowledged(request, index);
     }
 
     /// Whether this member may vote for the sender of this request.
@@ -92,7 +93,7 @@ impl Participant {
         if !self.may_vote(node) {
             return false;
         }
-        self.check_acknowledged(node, effects, request.reject_hint);
+        self.check_acknowledged(node, effects, borrowed::acknowledged(request));
         if !self.has_looked_for_recovery(node, request.from) {
             return false;
         }
@@ -127,14 +128,14 @@ impl Participant {
             && on_disk.is_some_and(|on_disk| status.commit.max(status.matched) <= on_disk)
         {
             self.set_lost_entries(effects, false);
-            record_vote_for_leader(node);
+            node.record_vote_for_leader();
         }
     }
 
     /// Lets this follower accept vote requests again.
     pub(crate) fn forget_leader(&self, node: &mut RaftNode) {
         if self.has_lost_entries {
-            record_vote_for_leader(node);
+            node.record_vote_for_leader();
         }
         node.become_leaderless();
     }
@@ -175,14 +176,5 @@ impl Participant {
             log_term: node.raft().raft_log.term(last).unwrap_or_default(),
             ..Message::default()
         });
-    }
-}
-
-/// This member may have voted in this term and forgotten it. It must not vote for a member other
-/// than the leader.
-fn record_vote_for_leader(node: &mut RaftNode) {
-    let raft = node.raft_mut();
-    if raft.vote == raft::INVALID_ID {
-        raft.vote = raft.leader_id;
     }
 }

@@ -39,6 +39,7 @@
 //!   after `-force-new-cluster`, or if they do not reach the recovered member.
 
 use crate::proto::peer::{LeaderStatus, Position, Report};
+use crate::replica::borrowed;
 use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
@@ -64,9 +65,9 @@ impl Participant {
         self.conflicts.contains(peer)
     }
 
-    /// Adds the founding of this leader to an append, in the field `reject_hint`, which `raft` does not use there.
+    /// Adds the founding of this leader to an append.
     pub(crate) fn add_founding(node: &RaftNode, append: &mut Message) {
-        append.reject_hint = node.state().newest_founding();
+        borrowed::set_founding(append, node.state().newest_founding());
     }
 
     /// Checks a valid append. Returns whether `raft` may process it.
@@ -78,7 +79,7 @@ impl Participant {
         let mut positions = std::iter::once(before).chain(append.entries.iter().map(LogPosition::of));
         let excluded = positions.find(|position| self.history.excludes(*position));
         // After a recovery, the leader must be able to find out that this member needs a snapshot.
-        let (ours, theirs) = (node.state().newest_founding(), append.reject_hint);
+        let (ours, theirs) = (node.state().newest_founding(), borrowed::founding(append));
         let is_foreign = ours != 0
             && ![0, ours].contains(&theirs)
             && (before.index <= node.committed()
@@ -120,16 +121,14 @@ impl Participant {
         true
     }
 
-    /// Lets the receiver of a snapshot check that it loses no committed entries. `raft` ignores the
-    /// entries of this message.
+    /// Lets the receiver of a snapshot check that it loses no committed entries.
     pub(crate) fn add_history(&self, snapshot: &mut Message) {
-        let entry = |LogPosition { index, term }| Entry { index, term, ..Entry::default() };
-        snapshot.entries = self.history.positions().map(entry).collect();
+        borrowed::set_history(snapshot, self.history.positions());
     }
 
     /// Returns whether a snapshot comes from the same history as the state that it would replace.
     pub(crate) fn check_snapshot(&mut self, node: &mut RaftNode, message: &Message, state: &State) -> bool {
-        let is_foreign = message.entries.iter().any(|entry| self.history.excludes(LogPosition::of(entry)))
+        let is_foreign = borrowed::history(message).any(|position| self.history.excludes(position))
             || own_lineage(node).excludes(&state.lineage())
             || state.members.iter().any(|(id, info)| knows_other_data(node, *id, info.incarnation));
         if is_foreign {

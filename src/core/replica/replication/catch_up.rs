@@ -14,7 +14,7 @@ use crate::replica::log::memory::size;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::{MESSAGE_BYTES_MAX, RaftNode};
 use raft::ProgressState;
-use raft::eraftpb::{Entry, Message, MessageType};
+use raft::eraftpb::Entry;
 
 /// No more entries are read while this many appends of about [`MESSAGE_BYTES_MAX`] are unanswered.
 const UNANSWERED_MAX: usize = 16;
@@ -52,7 +52,7 @@ impl CatchUp {
         }
         let after = progress.next_idx.saturating_sub(1);
         if after < node.log().disk_base().index || self.is_unreadable {
-            return self.start_snapshot(node);
+            return node.start_snapshot(self.follower);
         }
 
         // Limit what is under way. A follower that is being probed gets one append at a time.
@@ -69,12 +69,6 @@ impl CatchUp {
             // Appends or their answers may be lost. The answer to an empty one shows that.
             self.send(node, position, Vec::new());
         }
-    }
-
-    fn start_snapshot(&self, node: &mut RaftNode) {
-        node.log_mut().offer_snapshot(true);
-        node.raft_mut().send_append(self.follower);
-        node.log_mut().offer_snapshot(false);
     }
 
     /// Sends the entries that follow a position. `None` means that they could not be read.
@@ -104,29 +98,11 @@ impl CatchUp {
     }
 
     fn send(&mut self, node: &mut RaftNode, after: LogPosition, entries: Vec<Entry>) {
-        let tick = node.ticks();
-        let raft = node.raft_mut();
-        let Some(progress) = raft.mut_prs().get_mut(self.follower) else { return };
+        let Some(progress) = node.progress(self.follower) else { return };
         let last = entries.last().map_or(after, LogPosition::of);
-        if !entries.is_empty() {
-            progress.update_state(last.index);
-        }
         // A probe does not advance until it is answered.
         let next = if progress.state == ProgressState::Replicate { last } else { after };
-        self.sent = Some((next, tick));
-
-        let append = Message {
-            msg_type: MessageType::MsgAppend,
-            from: raft.id,
-            to: self.follower,
-            term: raft.term,
-            index: after.index,
-            log_term: after.term,
-            // A follower does not answer an empty append that has a higher commit index than its own.
-            commit: raft.raft_log.committed.min(last.index),
-            entries: entries.into(),
-            ..Message::default()
-        };
-        raft.msgs.push(append);
+        self.sent = Some((next, node.ticks()));
+        node.send_old_entries(self.follower, after, entries);
     }
 }

@@ -57,7 +57,7 @@ impl Replication {
     /// the proposals of a flush, because new entries carry the commit index.
     pub(crate) fn send(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects, now: Duration) {
         if self.commit_broadcast.is_due(node.committed(), now) {
-            node.raft_mut().bcast_append();
+            node.broadcast_commit();
         }
 
         let base = node.log().base().index;
@@ -118,43 +118,19 @@ impl Replication {
 /// Restarts replication if the answer shows that the follower lacks entries that it acknowledged; see
 /// `participation::rollback`.
 fn restart_after_loss(node: &mut RaftNode, answer: &Message) {
-    let raft = node.raft_mut();
-    if !answer.reject || answer.term != raft.term {
-        return;
-    }
-    let Some(progress) = raft.mut_prs().get_mut(answer.from) else { return };
-    if answer.reject_hint < progress.matched {
-        progress.matched = 0;
-        progress.become_probe();
-        progress.next_idx = answer.reject_hint + 1;
-        raft.send_append(answer.from);
+    if answer.reject && answer.term == node.raft().term && answer.reject_hint < node.matched(answer.from) {
+        node.restart_replication(answer.from, answer.reject_hint);
     }
 }
 
 /// Lets this leader send more entries to a follower that has received the earlier ones, but cannot
 /// acknowledge them yet; see `peers::disk_reports`.
 pub(crate) fn resume_after_report(node: &mut RaftNode, follower: u64, report: &LeaderStatus) {
-    let (raft, index) = (node.raft_mut(), report.received_index);
+    let (raft, index) = (node.raft(), report.received_index);
     // `raft` returns the term 0 for an entry that it does not have.
     let is_own_log = report.received_term != 0 && raft.raft_log.term(index) == Ok(report.received_term);
-    if report.term != raft.term || !is_own_log {
-        return;
-    }
-    let Some(progress) = raft.mut_prs().get_mut(follower).filter(|known| known.matched < index) else {
-        return;
-    };
-
-    let was_paused = progress.is_paused();
-    match progress.state {
-        ProgressState::Replicate => progress.ins.free_to(index),
-        ProgressState::Probe if progress.next_idx != index + 1 => {
-            progress.next_idx = index + 1;
-            progress.resume();
-        }
-        ProgressState::Probe | ProgressState::Snapshot => return,
-    }
-    if was_paused {
-        raft.send_append(follower);
+    if report.term == raft.term && is_own_log {
+        node.resume_replication(follower, index);
     }
 }
 

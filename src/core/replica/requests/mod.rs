@@ -232,7 +232,7 @@ impl Requests {
         if node.status().leader != 0
             && let Some(context) = self.reads.begin(now)
         {
-            node.raw_mut().read_index(context);
+            node.read_index(context);
         }
     }
 

@@ -7,12 +7,10 @@
 //! missed some pings, or that was once the leader, restarts no TTL.
 
 use crate::proto::peer::Ping;
+use crate::replica::borrowed;
 use raft::eraftpb::Message;
 use std::cmp::Ordering;
 use std::time::Duration;
-
-/// The context of a vote whose sender knows of open early acknowledgements. Older programs compare it.
-const OPEN_EARLY_ACKS: &[u8] = b"open promises";
 
 /// Stands for the term and the time of a report if they are unknown, as in the votes of older programs.
 const UNDATED: (u64, u64) = (0, 0);
@@ -50,19 +48,17 @@ impl EarlyAckNote {
         self.has_open_early_acks
     }
 
-    /// Adds the last report to a vote, in fields that `raft` does not use there.
+    /// Adds the last report to a vote.
     pub(crate) fn add_to_vote(&self, vote: &mut Message) {
-        (vote.log_term, vote.index) = self.newest;
-        if self.has_open_early_acks {
-            vote.context = OPEN_EARLY_ACKS.into();
-        }
+        borrowed::set_note(vote, self.has_open_early_acks, self.newest);
     }
 
     /// This candidate has received the answer of a voter.
     pub(crate) fn on_vote(&mut self, vote: &Message) {
+        let (has_open_early_acks, date) = borrowed::note(vote);
         // A report from the term of this candidate, or later, would hide the pings of that term.
-        let newest = if vote.log_term < vote.term { (vote.log_term, vote.index) } else { UNDATED };
-        let voter = Self { has_open_early_acks: vote.context == OPEN_EARLY_ACKS, newest };
+        let newest = if date.0 < vote.term { date } else { UNDATED };
+        let voter = Self { has_open_early_acks, newest };
         match voter.weight().cmp(&self.weight()) {
             Ordering::Greater => *self = voter,
             Ordering::Equal => self.has_open_early_acks |= voter.has_open_early_acks,

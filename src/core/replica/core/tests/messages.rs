@@ -490,6 +490,6 @@ fn renewals_share_an_entry_after_a_delay_or_with_another_write() {
 /// Starts the only voter of a cluster with a standby. It would otherwise wait for its first survey.
 fn start_only_voter(state: State) -> Replica {
     let mut replica = start_founding(state);
-    replica.node.raw_mut().campaign().unwrap();
+    replica.node.campaign().unwrap();
     replica
 }
