@@ -19,6 +19,15 @@ pub(crate) fn set_founding(append: &mut Message, founding: u64) {
     append.reject_hint = founding;
 }
 
+/// The term of the entry at a heartbeat's commit index, or 0; see `participation::rollback`.
+pub(crate) fn commit_term(heartbeat: &Message) -> u64 {
+    heartbeat.commit_term
+}
+
+pub(crate) fn set_commit_term(heartbeat: &mut Message, term: u64) {
+    heartbeat.commit_term = term;
+}
+
 /// The last index that the voter is known to have had on disk; see `participation::rollback`.
 pub(crate) fn acknowledged(vote_request: &Message) -> u64 {
     vote_request.reject_hint

@@ -64,8 +64,10 @@ impl Replica {
         }
 
         // A heartbeat that shows lost entries is invalid for `raft`, but needs an answer.
-        if message.get_msg_type() == MessageType::MsgHeartbeat {
-            self.participant.reject_heartbeat_after_loss(&self.node, &mut self.effects, &message);
+        if message.get_msg_type() == MessageType::MsgHeartbeat
+            && !self.participant.check_heartbeat(&self.node, &mut self.effects, &mut message)
+        {
+            return;
         }
         if !is_valid_message(&self.node, &message, self.log.writes().durable_term())
             || !self.intercept(now, &mut message)

@@ -35,6 +35,7 @@ impl Replica {
                     self.send_snapshot(message);
                     continue;
                 }
+                (MessageType::MsgHeartbeat, _) => Participant::add_commit_term(&self.node, &mut message),
                 (MessageType::MsgRequestVote | MessageType::MsgRequestPreVote, _) => {
                     Participant::add_acknowledged(&self.node, &mut message);
                 }

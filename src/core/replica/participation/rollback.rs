@@ -20,6 +20,10 @@
 //! - At most once per second, a log entry records the last index on the disk of each member
 //!   (`Entry.acknowledged`). All members know these indexes, also after a restart. A candidate
 //!   sends the voter's index in its vote request.
+//! - A heartbeat commits the follower's log up to an index that the follower has acknowledged. The
+//!   copy may reach that index with entries that were overwritten later, so the heartbeat also has
+//!   the term of that entry. Without that term, as from a leader before 0.8.0, a heartbeat commits
+//!   only a log that ends in the leader's term.
 //!
 //! `raft` does not expect a follower to lose entries, and would continue after them. So a leader
 //! that detects the loss restarts replication to this follower.
@@ -36,7 +40,8 @@
 //!   and continues alone.
 //! - The lost entries may also be missing on other members, which were partitioned before the copy
 //!   was made, or removed after it. If only such members answer, they elect a leader without these
-//!   entries. So restore a machine only while the other members are running.
+//!   entries. The same holds if overwritten entries make the copy look long enough, and the leader
+//!   fails before its first heartbeat. So restore a machine only while the other members are running.
 //!
 //! In both cases there are two histories, which `split` detects when their members meet.
 
@@ -125,6 +130,7 @@ impl Participant {
     ) {
         self.check_acknowledged(node, effects, status.matched);
         if self.has_lost_entries
+            && ends_in_term(node, status.term)
             && on_disk.is_some_and(|on_disk| status.commit.max(status.matched) <= on_disk)
         {
             self.set_lost_entries(effects, false);
@@ -146,24 +152,42 @@ impl Participant {
         self.set_lost_entries(effects, false);
     }
 
-    /// Rejects a heartbeat whose commit index is beyond the log of this member. A leader sends at
-    /// most the index that this member has acknowledged, so entries were lost.
+    /// Adds the term of the entry that a heartbeat commits, unless that entry has left the memory.
+    pub(crate) fn add_commit_term(node: &RaftNode, heartbeat: &mut Message) {
+        borrowed::set_commit_term(heartbeat, node.raft().raft_log.term(heartbeat.commit).unwrap_or_default());
+    }
+
+    /// Rejects a heartbeat that commits an entry which this member lacks, and then returns false. A
+    /// leader sends at most the index that this member has acknowledged, so entries were lost.
     ///
     /// The leader may have joined after the copy was made from which this member was restored. Then
     /// this member does not list it yet, and must not stop voting because of its message. But the
     /// leader must learn that it has to send the entries again.
-    pub(crate) fn reject_heartbeat_after_loss(
+    pub(crate) fn check_heartbeat(
         &mut self,
         node: &RaftNode,
         effects: &mut Effects,
-        heartbeat: &Message,
-    ) {
-        let last = node.last_index();
-        if heartbeat.term < node.raft().term || heartbeat.commit <= last {
-            return;
+        heartbeat: &mut Message,
+    ) -> bool {
+        if heartbeat.term < node.raft().term || heartbeat.commit <= node.committed() {
+            return true;
         }
+        let log = &node.raft().raft_log;
+        let kept = match borrowed::commit_term(heartbeat) {
+            _ if heartbeat.commit > node.last_index() => node.last_index(),
+            0 => {
+                // The next append compares the logs, and has the commit index too.
+                if !ends_in_term(node, heartbeat.term) {
+                    heartbeat.commit = node.committed();
+                }
+                return true;
+            }
+            term if log.match_term(heartbeat.commit, term) => return true,
+            _ => node.committed(),
+        };
+
         if node.is_member(heartbeat.from) {
-            self.check_acknowledged(node, effects, heartbeat.commit);
+            self.set_lost_entries(effects, true);
         }
         effects.send_message(Message {
             msg_type: MessageType::MsgAppendResponse,
@@ -172,9 +196,15 @@ impl Participant {
             term: heartbeat.term,
             reject: true,
             index: heartbeat.commit,
-            reject_hint: last,
-            log_term: node.raft().raft_log.term(last).unwrap_or_default(),
+            reject_hint: kept,
+            log_term: log.term(kept).unwrap_or_default(),
             ..Message::default()
         });
+        false
     }
+}
+
+/// Whether the leader of `term` wrote the last entry. This log is then a prefix of that leader's log.
+fn ends_in_term(node: &RaftNode, term: u64) -> bool {
+    node.raft().raft_log.last_term() == term
 }
