@@ -222,6 +222,10 @@ pub struct Ping {
     /// The entries or writes of the sender do not reach the receiver; see `replica::peers::stalls`.
     #[prost(bool, tag = "7")]
     pub data_stalls: bool,
+    /// `Pong.session` in the receiver's last answer, or 0. It proves that this ping was sent after the
+    /// start of that process. Programs before 0.8.0 omit it.
+    #[prost(fixed64, optional, tag = "8")]
+    pub receiver_session: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {
@@ -235,9 +239,12 @@ pub struct Pong {
     /// From the ping.
     #[prost(uint64, tag = "1")]
     pub sent_micros: u64,
-    /// `Ping.leads_term`, if that is the sender's term and it has noted `open_early_acks`; otherwise 0.
+    /// `Ping.leads_term`, if the sender has that term on disk and has noted `open_early_acks`; otherwise 0.
     #[prost(uint64, tag = "2")]
     pub noted_term: u64,
+    /// Identifies the sender's process; 0 for programs before 0.8.0.
+    #[prost(fixed64, tag = "3")]
+    pub session: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestNumbers {

@@ -71,8 +71,11 @@ impl Replica {
 
     fn on_ping(&mut self, from: u64, ping: Ping, is_from_leader: bool) {
         let term = self.node.raft().term;
-        let is_noted = is_from_leader && self.ttl.early_ack_note().on_leader_ping(term, &ping);
-        let pong = Pong { sent_micros: ping.sent_micros, noted_term: if is_noted { term } else { 0 } };
+        let session = self.node.config().session;
+        let is_noted = is_from_leader && self.ttl.early_ack_note().on_leader_ping(term, session, &ping);
+        let confirms = is_noted && self.log.writes().durable_term() >= term;
+        let pong =
+            Pong { sent_micros: ping.sent_micros, noted_term: if confirms { term } else { 0 }, session };
         self.effects.send_signal(from, Kind::Pong(pong));
         self.peers.on_ping(from, ping);
     }
@@ -81,7 +84,7 @@ impl Replica {
         // An answer to an earlier process can have any time.
         let sent = Duration::from_micros(pong.sent_micros);
         let Some(round_trip) = now.checked_sub(sent) else { return };
-        self.peers.on_pong(from, round_trip);
+        self.peers.on_pong(from, pong.session, round_trip);
         if pong.noted_term == self.node.raft().term
             && let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut)
         {

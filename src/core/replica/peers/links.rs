@@ -19,6 +19,8 @@ struct Link {
     samples: VecDeque<Duration>,
     /// The tick of the last pong.
     answered: u64,
+    /// The session in that pong.
+    session: u64,
     /// The last ping of the peer, and its tick.
     report: Option<(Ping, u64)>,
 }
@@ -91,6 +93,15 @@ impl Links {
         }
         link.samples.push_back(round_trip);
         link.answered = self.ticks;
+    }
+
+    pub(crate) fn set_session(&mut self, peer: u64, session: u64) {
+        self.peers.entry(peer).or_default().session = session;
+    }
+
+    /// The session in a peer's last pong, or 0.
+    pub(crate) fn session(&self, peer: u64) -> u64 {
+        self.peers.get(&peer).map_or(0, |link| link.session)
     }
 
     /// Whether the program that a peer ran last is known to process signals.

@@ -179,7 +179,8 @@ impl Peers {
             let ends = [node.id(), peer];
             if ends.contains(&node.status().leader) || ends.iter().all(|id| node.is_voter(*id)) {
                 let data_stalls = self.stalls.contains(node, peer);
-                effects.send_signal(peer, Kind::Ping(Ping { data_stalls, ..ping.clone() }));
+                let receiver_session = Some(self.links.session(peer));
+                effects.send_signal(peer, Kind::Ping(Ping { data_stalls, receiver_session, ..ping.clone() }));
             }
         }
     }
@@ -189,7 +190,8 @@ impl Peers {
         self.links.on_ping(from, ping);
     }
 
-    pub(crate) fn on_pong(&mut self, from: u64, round_trip: Duration) {
+    pub(crate) fn on_pong(&mut self, from: u64, session: u64, round_trip: Duration) {
         self.links.on_pong(from, round_trip);
+        self.links.set_session(from, session);
     }
 }

@@ -39,9 +39,13 @@ impl EarlyAckNote {
     }
 
     /// Returns whether this member, which is in `term`, has noted the open early acknowledgements of its leader.
-    pub(crate) fn on_leader_ping(&mut self, term: u64, ping: &Ping) -> bool {
+    pub(crate) fn on_leader_ping(&mut self, term: u64, session: u64, ping: &Ping) -> bool {
         if ping.leads_term == 0 || ping.leads_term != term || (term, ping.sent_micros) <= self.newest {
             return false;
+        }
+        // A ping from before the start of this process may be older than the note that it has forgotten.
+        if self.is_assumed() && ping.receiver_session.is_some_and(|addressed| addressed != session) {
+            return ping.open_early_acks;
         }
         self.newest = (term, ping.sent_micros);
         self.has_open_early_acks = ping.open_early_acks;
@@ -68,7 +72,11 @@ impl EarlyAckNote {
 
     /// Open early acknowledgements without a date may be the newest of all.
     fn weight(&self) -> (bool, (u64, u64)) {
-        (self.has_open_early_acks && self.newest == UNDATED, self.newest)
+        (self.is_assumed(), self.newest)
+    }
+
+    fn is_assumed(&self) -> bool {
+        self.has_open_early_acks && self.newest == UNDATED
     }
 }
 

@@ -16,7 +16,10 @@
 //!
 //! - A voter answers in the term of the leader, so before it votes in a later one. At least one voter of
 //!   the next leader has the note.
-//! - A member that starts has forgotten its note, so it assumes that early acknowledgements are open.
+//! - A member that starts has forgotten its note, so it assumes that early acknowledgements are open. It
+//!   keeps that assumption until it gets a ping that was sent after its start.
+//! - A voter confirms a note only if the leader's term is on its disk. After a restart, it therefore knows
+//!   that it has run before, and ignores the pings of earlier leaders.
 //! - Only a leader withdraws the note, when it has applied all renewals that it owes.
 //!
 //! An early acknowledgement is safe only if no expiry before the renewal removes the lease. The applied

@@ -99,7 +99,9 @@ impl Ttl {
             Some((term, time)) if term >= state.applied.term => (term, time.max(state.time)),
             _ => (state.applied.term, state.time),
         };
-        let has_run_before = recovered.last_index() > LogPosition::FOUNDING.index;
+        // A member confirms a note only after the leader's term is on its disk.
+        let has_run_before = recovered.last_index() > LogPosition::FOUNDING.index
+            || recovered.hard_state.term > state.applied.term;
         Self { clock: Clock::new(term, time, now), early_ack_note: EarlyAckNote::new(has_run_before) }
     }
 
