@@ -24,6 +24,9 @@ use std::time::Duration;
 pub struct Token(pub u64);
 
 /// Messages for one peer.
+///
+/// The transport may lose, delay, reorder and duplicate them, also across restarts, unless a field
+/// says otherwise.
 #[derive(Clone, Debug, Default)]
 pub struct Outgoing {
     /// Raft messages, in order.

@@ -20,6 +20,7 @@ mod survey;
 mod tests;
 mod tick;
 
+use crate::replica::requests::read_index::RoundNumbers;
 use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::Admission;
 use crate::replica::config::{Recovered, ReplicaConfig};
@@ -55,6 +56,7 @@ pub struct Replica {
     log: Log,
     peers: Peers,
     requests: Requests,
+    read_rounds: RoundNumbers,
     admission: Admission,
     ttl: Ttl,
     elections: Elections,
@@ -91,7 +93,8 @@ impl Replica {
             elections: Elections::start(&mut node, &mut rng)?,
             peers: Peers::new(&node),
             requests: Requests::new(node.config()),
-            admission: Admission::default(),
+            read_rounds: RoundNumbers::default(),
+admission: Admission::default(),
             placement: Placement::default(),
             health: Health::default(),
             leader: None,

@@ -147,13 +147,16 @@ impl Replica {
     }
 
     /// Returns whether the request was answered without `raft`.
-    fn answer_read_index(&mut self, request: &Message) -> bool {
+    fn answer_read_index(&mut self, request: &mut Message) -> bool {
         // The answer will contain this commit index. The follower can answer its reads only
         // after it knows that the entries up to this index are committed.
         if let Some(leader) = &mut self.leader {
             leader.replication().await_commit(self.node.committed());
         }
-        let Some(answer) = read_index::answer_at_once(&self.node, request) else { return false };
+        let Some(answer) = read_index::answer_at_once(&self.node, request) else {
+            self.read_rounds.add_to(request);
+            return false;
+        };
         self.effects.send_message(answer);
         true
     }

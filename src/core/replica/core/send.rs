@@ -4,6 +4,7 @@ use crate::replica::borrowed;
 use crate::replica::core::Replica;
 use crate::replica::effects::SnapshotToSend;
 use crate::replica::participation::Participant;
+use crate::replica::requests::read_index::RoundNumbers;
 use raft::eraftpb::{Message, MessageType};
 
 impl Replica {
@@ -36,6 +37,7 @@ impl Replica {
                     continue;
                 }
                 (MessageType::MsgHeartbeat, _) => Participant::add_commit_term(&self.node, &mut message),
+                (MessageType::MsgReadIndexResp, _) => RoundNumbers::remove_from(&mut message),
                 (MessageType::MsgRequestVote | MessageType::MsgRequestPreVote, _) => {
                     Participant::add_acknowledged(&self.node, &mut message);
                 }

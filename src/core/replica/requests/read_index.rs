@@ -18,6 +18,12 @@
 //! The proof covers only the reads of F in this round. Reads of L itself, or of the third voter,
 //! may have arrived after F sent the request. When `raft` confirms a round, it also confirms all
 //! earlier ones, so `raft` must not process this request at all.
+//!
+//! # Repeated requests
+//!
+//! `raft` matches heartbeat responses to a round by the request's context. If the network repeated
+//! a request, a late response to the first copy would confirm the second one, and all reads that
+//! were queued between the two. So the leader makes each context unique ([`RoundNumbers`]).
 
 use crate::replica::node::RaftNode;
 use raft::StateRole;
@@ -43,4 +49,25 @@ pub(crate) fn answer_at_once(node: &RaftNode, request: &Message) -> Option<Messa
         entries: request.entries.clone(),
         ..Message::default()
     })
+}
+
+/// Appends a number to the context of each peer's request while `raft` processes it.
+#[derive(Debug, Default)]
+pub(crate) struct RoundNumbers {
+    last: u64,
+}
+
+impl RoundNumbers {
+    pub(crate) fn add_to(&mut self, request: &mut Message) {
+        self.last += 1;
+        if let Some(context) = request.entries.first_mut() {
+            context.data = [&context.data[..], &self.last.to_be_bytes()].concat().into();
+        }
+    }
+
+    pub(crate) fn remove_from(answer: &mut Message) {
+        if let Some(context) = answer.entries.first_mut() {
+            context.data.truncate(context.data.len().saturating_sub(size_of::<u64>()));
+        }
+    }
 }
