@@ -25,8 +25,8 @@ pub(crate) struct EarlyAckNote {
 
 impl EarlyAckNote {
     /// A member that has run before has forgotten its note, so it assumes the worst.
-    pub(crate) fn new(has_run_before: bool) -> Self {
-        Self { has_open_early_acks: has_run_before, newest: UNDATED }
+    pub(crate) fn new(may_have_had_note: bool) -> Self {
+        Self { has_open_early_acks: may_have_had_note, newest: UNDATED }
     }
 
     pub(crate) fn has_open_early_acks(&self) -> bool {

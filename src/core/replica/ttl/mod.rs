@@ -102,7 +102,10 @@ impl Ttl {
         // A member confirms a note only after the leader's term is on its disk.
         let has_run_before = recovered.last_index() > LogPosition::FOUNDING.index
             || recovered.hard_state.term > state.applied.term;
-        Self { clock: Clock::new(term, time, now), early_ack_note: EarlyAckNote::new(has_run_before) }
+        // A disk that looks new may be a restored copy. It is trusted only if it has imported TTLs, which
+        // the first election must not prolong.
+        let may_have_had_note = has_run_before || state.next_deadline().is_none();
+        Self { clock: Clock::new(term, time, now), early_ack_note: EarlyAckNote::new(may_have_had_note) }
     }
 
     /// Creates the lessor of this leader. The leader must have applied an entry of its term, and so all
