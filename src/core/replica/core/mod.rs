@@ -20,7 +20,6 @@ mod survey;
 mod tests;
 mod tick;
 
-use crate::replica::requests::read_index::RoundNumbers;
 use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::Admission;
 use crate::replica::config::{Recovered, ReplicaConfig};
@@ -37,6 +36,7 @@ use crate::replica::membership::Reconfiguration;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
 use crate::replica::peers::Peers;
+use crate::replica::requests::read_index::RoundNumbers;
 use crate::replica::requests::{BacklogStatus, Requests};
 use crate::replica::state::State;
 use crate::replica::ttl::Ttl;
@@ -94,7 +94,7 @@ impl Replica {
             peers: Peers::new(&node),
             requests: Requests::new(node.config()),
             read_rounds: RoundNumbers::default(),
-admission: Admission::default(),
+            admission: Admission::default(),
             placement: Placement::default(),
             health: Health::default(),
             leader: None,

@@ -172,7 +172,7 @@ impl Hostile {
 #[test]
 fn random_messages_neither_stop_a_member_nor_change_committed_entries() {
     let (mut led, mut campaigned) = (0, 0);
-    for seed in 0..400 {
+    for seed in 0..450 {
         let mut hostile = Hostile::new(seed);
         let (mut committed, mut unwritten) = (BTreeMap::<u64, u64>::new(), Vec::new());
         for _ in 0..60 {

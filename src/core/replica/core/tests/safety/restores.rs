@@ -1,0 +1,74 @@
+//! Members whose disk is restored from an older copy.
+
+use super::*;
+use crate::replica::borrowed;
+
+/// Restores a former leader from a copy whose log is long enough, but ends with overwritten entries.
+fn with_overwritten_tail() -> (Net, u64) {
+    let (mut net, restored, _) = three_voters();
+    net.cut.insert(restored);
+    for _ in 0..5 {
+        assert!(!set(&mut net, restored, "never committed"));
+    }
+    let mut disk = copy(&net, restored);
+    disk.entries = net.written(restored).into_iter().filter(|entry| entry.index > disk.base.index).collect();
+    net.restart_unchanged(restored);
+    net.run(40);
+    net.cut.clear();
+    net.run(20);
+    assert!(net.write(restored, "new"));
+    assert!(disk.last_index() >= net.members[&restored].node.last_index());
+    net.restart(restored, disk);
+    (net, restored)
+}
+
+#[test]
+fn a_restored_member_does_not_apply_entries_that_were_never_committed() {
+    let (mut net, restored) = with_overwritten_tail();
+    net.members.get_mut(&restored).unwrap().hold_entries(true);
+    net.run(3);
+    assert_eq!(read(&mut net, restored), None);
+    assert!(net.members[&restored].report().abstains);
+
+    net.members.get_mut(&restored).unwrap().hold_entries(false);
+    net.run(3);
+    assert_eq!(read(&mut net, restored).as_deref(), Some("new"));
+    assert!(!net.members[&restored].report().abstains);
+}
+
+#[test]
+fn the_heartbeat_of_an_older_release_commits_no_overwritten_entries() {
+    let (mut net, restored) = with_overwritten_tail();
+    let leader = net.leader();
+    let run = |net: &mut Net| {
+        for _ in 0..3 {
+            let mut sent = intercept(net, leader, restored, |net| net.run(1));
+            for message in sent.iter_mut().flat_map(|outgoing| &mut outgoing.messages) {
+                borrowed::set_commit_term(message, 0);
+            }
+            deliver(net, leader, restored, &sent);
+        }
+    };
+    run(&mut net);
+    assert_eq!(read(&mut net, restored), None);
+    assert!(set(&mut net, leader, "newest"));
+    run(&mut net);
+    assert_eq!(read(&mut net, restored).as_deref(), Some("newest"));
+}
+
+#[test]
+fn a_restored_member_abstains_until_it_has_all_committed_entries() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [restored, lags]) = (net.leader(), followers(&net));
+    assert!(net.write(leader, "old"));
+    let disk = copy(&net, restored);
+    net.cut.insert(lags);
+    assert!(net.write(leader, "new"));
+    net.restart(restored, disk);
+    net.members.get_mut(&restored).unwrap().hold_entries(true);
+    net.run(5);
+    net.members.get_mut(&restored).unwrap().hold_entries(false);
+    net.cut = BTreeSet::from([leader]);
+    net.run(100);
+    assert_eq!(read(&mut net, lags), None);
+}
