@@ -40,8 +40,11 @@ impl Copy {
 
     /// Whether the member acknowledged entries, according to `state`, that this copy lacks.
     pub fn is_behind(&self, state: &State, member: u64) -> bool {
-        let last = self.log.entries.last().map_or(self.log.base.index, |entry| entry.index);
-        state.acknowledged.get(&member).is_some_and(|acknowledged| *acknowledged > last)
+        state.acknowledged.get(&member).is_some_and(|acknowledged| *acknowledged > self.last_index())
+    }
+
+    pub fn last_index(&self) -> u64 {
+        self.log.entries.last().map_or(self.log.base.index, |entry| entry.index)
     }
 }
 

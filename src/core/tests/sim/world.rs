@@ -166,6 +166,7 @@ impl World {
         self.coverage.note_many("expiries", self.invariants.ttl.expired);
         self.coverage.note_many("expiries after a restart of the TTL", self.invariants.ttl.restarted);
         self.coverage.note_max("max ms that an expiry was late", self.invariants.ttl.latest_ms);
+        self.coverage.note_many("keep-alives acknowledged early", self.invariants.confirmations.early_acks);
         self.coverage.note_many("simulated ms", self.now);
         self.coverage
     }
@@ -235,6 +236,7 @@ impl World {
         }
         self.reconnect_watchers();
         self.start_joining();
+        self.restore_overwritten_tail();
         if self.heals() {
             self.run_machines();
         }
@@ -251,6 +253,7 @@ impl World {
                 self.invariants.abandoned.noticed(tokens);
                 self.coverage.note("writes abandoned");
             }
+            self.invariants.confirmations.requested(self.now, member.id, &input);
             replica.step(now, input);
         }
     }

@@ -14,6 +14,10 @@ impl Default for Durability {
 }
 
 impl Durability {
+    pub fn committed(&self) -> u64 {
+        self.committed
+    }
+
     /// Call after each step of a member. `on_quorum` returns whether a quorum has the same entry at
     /// an index on disk. Returns the number of newly committed entries.
     pub fn check(

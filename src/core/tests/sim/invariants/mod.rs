@@ -4,6 +4,7 @@
 //! answers to clients, and detect its consequences. `Options::black_box` disables the first kind.
 
 pub mod abandoned;
+pub mod confirmations;
 pub mod durability;
 pub mod exactly_once;
 pub mod history;
@@ -17,10 +18,12 @@ pub mod promises;
 pub mod range_watches;
 pub mod revisions;
 pub mod same_state;
+pub mod stored;
 pub mod ttl;
 pub mod watches;
 
 use abandoned::Abandoned;
+use confirmations::Confirmations;
 use durability::Durability;
 use exactly_once::ExactlyOnce;
 use history::History;
@@ -49,6 +52,7 @@ pub struct Invariants {
     pub leaders: Leaders,
     pub log_matching: LogMatching,
     pub durability: Durability,
+    pub confirmations: Confirmations,
     pub promises: Promises,
     pub membership: Membership,
     pub monotonic: Monotonic,
@@ -69,6 +73,7 @@ impl Invariants {
             leaders: Leaders::default(),
             log_matching: LogMatching::default(),
             durability: Durability::default(),
+            confirmations: Confirmations::default(),
             promises: Promises::default(),
             membership: Membership::default(),
             monotonic: Monotonic::default(),

@@ -45,9 +45,20 @@ impl SameState {
         assert_eq!(known, hash, "members, sessions or time differ at {}", state.applied);
     }
 
+    /// Checks a received snapshot. A later entry may hide its position from `digest`.
+    pub fn installed(&mut self, snapshot: &State) {
+        self.digest(snapshot);
+        self.head(snapshot);
+    }
+
     /// Returns index and term of the applied entries from an index on.
     pub fn committed_from(&self, index: u64) -> impl Iterator<Item = (u64, u64)> {
         self.terms.range(index..).map(|(index, term)| (*index, *term))
+    }
+
+    /// Returns index and term of the last known applied entry up to an index.
+    pub fn committed_upto(&self, index: u64) -> Option<(u64, u64)> {
+        self.terms.range(..=index).next_back().map(|(index, term)| (*index, *term))
     }
 
     /// Checks that the final states are identical, byte for byte.

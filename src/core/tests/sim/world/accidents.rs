@@ -32,6 +32,11 @@ impl World {
         !(self.may_have_forked || (self.has_accidents() && self.members[at].is_wiped()))
     }
 
+    /// Whether the invariants that look inside a member apply too.
+    pub(super) fn is_inspected(&self, at: usize) -> bool {
+        self.is_checked(at) && !self.options.black_box
+    }
+
     pub(super) fn cause_accident(&mut self) {
         let is_intact = |m: &Member| !m.stopped && !m.removed && !self.operator.lost.contains(&m.id);
         let mut intact: Vec<usize> =

@@ -3,6 +3,7 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::disk::Job;
+use crate::invariants::stored;
 use quorate_core::replica::{Input, LogRead, LogWrite};
 use rand::RngExt as _;
 
@@ -18,6 +19,12 @@ const READ_ENTRIES_MAX: u64 = 40;
 impl World {
     pub(super) fn queue_write(&mut self, at: usize, write: LogWrite) {
         self.votes.note_write(self.now, &write);
+        if let Some(snapshot) = write.install.as_ref().filter(|_| !self.options.black_box) {
+            stored::check_snapshot(&self.members[at].disk, snapshot);
+            if self.is_checked(at) {
+                self.invariants.same_state.installed(snapshot);
+            }
+        }
         let latency = if write.install.is_some() { self.options.install_ms } else { self.options.sync_ms };
         let slow = self.members[at].disk.slow_until > self.now;
         let latency = if slow { latency.max(10) * SLOWER } else { latency };
@@ -71,7 +78,8 @@ impl World {
                 return;
             }
             let Some((_, job)) = disk.queue.pop_front() else { return };
-            disk.apply(&job);
+            self.copy_overwritten_tail(at, &job);
+            self.members[at].disk.apply(&job);
             if let Job::Write(write) = job
                 && self.synced(at, &write).is_none()
             {
@@ -83,6 +91,9 @@ impl World {
     /// Reports a write as persisted. Returns `None` if the member crashed before.
     fn synced(&mut self, at: usize, write: &LogWrite) -> Option<()> {
         let disk = &self.members[at].disk;
+        if self.is_inspected(at) {
+            stored::check_commit(disk, self.invariants.durability.committed(), &self.invariants.same_state);
+        }
         if let Some(first) = write.entries.first().filter(|_| self.is_checked(at)) {
             let before = first.index.checked_sub(1).and_then(|index| disk.term_at(index));
             if !self.options.black_box {

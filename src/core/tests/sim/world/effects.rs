@@ -89,6 +89,7 @@ impl World {
             Leaders::complete(replica, &invariants.same_state);
             Membership::leads(member.id, state);
         }
+        invariants.confirmations.step(self.now, member.id, status, state);
         invariants.monotonic.step(member.id, member.run, status, state);
         let members = &self.members;
         let lost = &self.operator.lost;
@@ -253,6 +254,9 @@ impl World {
         self.answer_v3(at, &reply);
         self.patients.answer(&reply);
         let Member { replica: Some(replica), view, .. } = &self.members[at] else { return };
+        if self.is_inspected(at) {
+            self.invariants.confirmations.answered(at as u64 + 1, &reply, replica.state());
+        }
         self.ledger.answer(&reply, replica.state());
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),
@@ -274,12 +278,10 @@ impl World {
         }
         let member = &self.members[at];
         if let Wire::Frame(frame) = &wire
-            && !self.options.black_box
-            && self.is_checked(at)
+            && self.is_inspected(at)
         {
-            for message in &frame.messages {
-                self.invariants.promises.sent(message, member.incarnation, &member.disk);
-            }
+            self.invariants.promises.sent(frame, member.incarnation, &member.disk);
+            self.invariants.confirmations.sent(self.now, member.id, frame);
         }
         let packet = Packet { from: member.id, to, wire };
         self.network.send(self.now, packet, &mut self.rng);

@@ -3,11 +3,13 @@
 //! It follows the handbook; `accidents` does not.
 
 use super::{World, history_limits};
-use crate::disk::{Copy, Disk};
+use crate::disk::{Copy, Disk, Job};
 use crate::excuses::Excuse;
 use crate::invariants::durability::quorum;
 use crate::member::Member;
-use quorate_core::replica::{ChangeError, Input, MemberChange, MemberInfo, Replica, State, Token};
+use quorate_core::replica::{
+    ChangeError, Input, LogPosition, MemberChange, MemberInfo, Replica, State, Token,
+};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 use rand::{Rng as _, RngExt as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +36,8 @@ pub(super) struct Operator {
     pub(super) lost: BTreeSet<u64>,
     /// For each member, those that were lost when its removal was first requested.
     lost_before_removal: BTreeMap<u64, BTreeSet<u64>>,
+    /// The place of a member, the first index of its overwritten entries, and a copy that has them.
+    overwritten: Option<(usize, u64, Copy)>,
 }
 
 impl Operator {
@@ -232,7 +236,50 @@ impl World {
             self.members[at].copy = Some(self.members[at].disk.copy());
             return;
         };
-        let Some(newest) = self.newest_state().cloned() else { return };
+        let knows_loss = |m: &Member| m.disk.checkpoints().iter().all(|state| copy.is_behind(state, id));
+        if self.may_restore(at, &copy, knows_loss) {
+            self.coverage.note("machines restored from a copy");
+            self.restore(at, copy);
+            if self.has_accidents() {
+                self.disturb_restore();
+            }
+        }
+    }
+
+    /// Copies a disk just before a write replaces its uncommitted entries.
+    pub(super) fn copy_overwritten_tail(&mut self, at: usize, job: &Job) {
+        let disk = &self.members[at].disk;
+        if self.options.restore_every_ms > 0
+            && let Job::Write(write) = job
+            && let Some(first) = write.entries.first().filter(|first| first.index <= disk.last_index())
+        {
+            self.operator.overwritten = Some((at, first.index, disk.copy()));
+        }
+    }
+
+    /// Restores that copy while the length of its log hides the loss. Only this leader can notice
+    /// the loss, and it may fail first. So the other members must have the lost entries.
+    pub(super) fn restore_overwritten_tail(&mut self) {
+        let Some((at, first, copy)) = self.operator.overwritten.take() else { return };
+        let (member, leader) = (&self.members[at], self.members.iter().find(|m| m.leads()));
+        let matched =
+            leader.and_then(|m| m.replica.as_ref()?.progress().get(&member.id).copied()).unwrap_or(0);
+        if self.healing || matched > copy.last_index() {
+            return;
+        }
+        let last = member.disk.entries().last().map(LogPosition::of);
+        if matched >= first && self.may_restore(at, &copy, |m| last.is_some_and(|last| m.disk.holds(last))) {
+            self.coverage.note("machines restored with overwritten entries");
+            self.restore(at, copy);
+        } else {
+            self.operator.overwritten = Some((at, first, copy));
+        }
+    }
+
+    /// Whether all members follow one leader, and all others pass `is_prepared`.
+    fn may_restore(&self, at: usize, copy: &Copy, is_prepared: impl Fn(&Member) -> bool) -> bool {
+        let id = at as u64 + 1;
+        let Some(newest) = self.newest_state() else { return false };
         let leader = self.members.iter().find(|m| m.leads()).map(|m| m.id);
         let term = self.members[at].replica.as_ref().map(|r| r.status().term);
         let follows_leader = |m: &Member| {
@@ -242,24 +289,15 @@ impl World {
                 && Some(status.leader) == leader
                 && replica.state().membership == newest.membership
         };
-        let knows_loss =
-            |m: &Member| m.id == id || m.disk.checkpoints().iter().all(|state| copy.is_behind(state, id));
         let mut members = self.members.iter().filter(|m| newest.members.contains_key(&m.id));
-        let safe = newest.membership.voters.len() >= 2
-            && self.removals_are_known(&newest)
+        newest.membership.voters.len() >= 2
+            && self.removals_are_known(newest)
             && copy.knows_others()
             && self.operator.lost.is_empty()
             && self.operator.pending.is_empty()
             && self.operator.joining.is_empty()
-            && members.all(|m| !m.restored && follows_leader(m) && knows_loss(m));
-        if !safe || !newest.members.contains_key(&id) {
-            return;
-        }
-        self.coverage.note("machines restored from a copy");
-        self.restore(at, copy);
-        if self.has_accidents() {
-            self.disturb_restore();
-        }
+            && members.all(|m| !m.restored && follows_leader(m) && (m.id == id || is_prepared(m)))
+            && newest.members.contains_key(&id)
     }
 
     pub(super) fn restore(&mut self, at: usize, copy: Copy) {

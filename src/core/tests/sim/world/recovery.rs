@@ -8,6 +8,7 @@ use crate::network::STRAGGLER_MS;
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor};
 use rand::RngExt as _;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 impl World {
@@ -60,7 +61,25 @@ impl World {
             let has_more = takes_part && other.state().applied.index > survivors.last.index;
             assert!(!has_more || self.may_have_forked, "member {id} has more, but {} recovers", member.id);
         }
+        self.check_survivor(member.id, &reports.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         true
+    }
+
+    /// The survivor has the newest log among the members that answer, and the lowest id among equals.
+    fn check_survivor(&self, survivor: u64, answering: &[u64]) {
+        let replica = |id: u64| self.members[(id - 1) as usize].replica.as_ref().expect("the member runs");
+        let rank = |id: u64| {
+            let last = replica(id).log_entries().last().map_or(replica(id).state().applied, LogPosition::of);
+            (last.term, last.index, Reverse(id))
+        };
+        for &id in answering {
+            let is_out = replica(id).participation() != Participation::Full
+                || answering.iter().chain([&survivor]).any(|at| replica(*at).state().removed.contains(&id));
+            assert!(
+                is_out || rank(id) < rank(survivor),
+                "member {id} is the better survivor than {survivor}"
+            );
+        }
     }
 
     /// Restarts a member, which first finishes its writes.
