@@ -1,15 +1,17 @@
 //! Counts the events of a run, so that a test can check that each kind of fault occurred.
 
+use crate::options::Scenario;
 use std::collections::BTreeMap;
 
 /// Events that must occur within a hundred seeds with a fleet.
-pub const REQUIRED_IN_A_FLEET: &[&str] = &[
+const REQUIRED_IN_A_FLEET: &[&str] = &[
     "healing: standbys dropped",
     "healing: votes given",
     "healing: votes taken",
     "machines lost",
     "machines that forward",
     "machines with a new image",
+    "majority healed, rest down",
     "members that ask to return",
     "members that give way",
     "runs that end with a recovery",
@@ -17,7 +19,7 @@ pub const REQUIRED_IN_A_FLEET: &[&str] = &[
 ];
 
 /// Events that must occur within 40 seeds with a scaling group.
-pub const REQUIRED_IN_A_GROUP: &[&str] = &[
+const REQUIRED_IN_A_GROUP: &[&str] = &[
     "blocked client ports",
     "blocked peer ports",
     "long silences of the service",
@@ -32,7 +34,7 @@ pub const REQUIRED_IN_A_GROUP: &[&str] = &[
 ];
 
 /// Events that must occur within 200 seeds with an operator who errs.
-pub const REQUIRED_WITH_ERRORS: &[&str] = &[
+const REQUIRED_WITH_ERRORS: &[&str] = &[
     "clusters that report each other",
     "lost voters that start after a recovery",
     "machines that found from a list",
@@ -47,7 +49,7 @@ pub const REQUIRED_WITH_ERRORS: &[&str] = &[
 ];
 
 /// Events that must occur within a thousand seeds.
-pub const REQUIRED: &[&str] = &[
+const REQUIRED: &[&str] = &[
     "alarms: a caller of an older cluster",
     "alarms: conflicting entries",
     "alarms: a peer with a new history",
@@ -76,11 +78,13 @@ pub const REQUIRED: &[&str] = &[
     "histories cleared",
     "install torn",
     "installs",
+    "keep-alives acknowledged early",
     "leadership transfers",
     "log reads",
     "log reads failed",
     "machines lost",
     "machines restored from a copy",
+    "machines restored with overwritten entries",
     "majority healed, rest down",
     "majority healed, rest partitioned",
     "majority healed, rest partly partitioned",
@@ -127,8 +131,8 @@ pub const REQUIRED: &[&str] = &[
     "writes",
 ];
 
-/// Events that must occur in the default seeds with short memory.
-pub const REQUIRED_WITH_SHORT_MEMORY: &[&str] = &[
+/// Events that must occur within a hundred seeds with short memory.
+const REQUIRED_WITH_SHORT_MEMORY: &[&str] = &[
     "entries held: follower",
     "entries held: leader",
     "keys dropped",
@@ -138,6 +142,33 @@ pub const REQUIRED_WITH_SHORT_MEMORY: &[&str] = &[
     "without keys: new membership",
     "without keys: new term",
     "without keys: process ended",
+];
+
+/// Required events that a quarter of those seeds can miss by chance.
+const RARE: &[&str] = &[
+    "alarms: a peer with a new history",
+    "blocked client ports",
+    "blocked peer ports",
+    "changes refused: no quorum",
+    "install torn",
+    "keys not dropped: snapshot unneeded",
+    "long silences of the service",
+    "lost voters that start after a recovery",
+    "machines restored from a copy",
+    "machines restored with overwritten entries",
+    "machines that register as founders",
+    "majority healed, rest down",
+    "members that give way",
+    "pauses on probation",
+    "periods with slow disks",
+    "recoveries interrupted",
+    "refused by the leader: no space",
+    "restarts in a full cluster",
+    "runs that end with a recovery",
+    "stops without a vote",
+    "voters that store nothing",
+    "without keys: process ended",
+    "zones that returned",
 ];
 
 #[derive(Clone, Debug, Default)]
@@ -172,8 +203,18 @@ impl Coverage {
         }
     }
 
-    pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
-        required.iter().copied().filter(|name| !self.0.contains_key(name)).collect()
+    /// The required events of a scenario that have not occurred.
+    pub fn missing(&self, scenario: Scenario, has_all_seeds: bool) -> Vec<&'static str> {
+        let required = match scenario {
+            Scenario::Faults => REQUIRED,
+            Scenario::ShortMemory => REQUIRED_WITH_SHORT_MEMORY,
+            Scenario::Fleet => REQUIRED_IN_A_FLEET,
+            Scenario::Group => REQUIRED_IN_A_GROUP,
+            Scenario::Errors => REQUIRED_WITH_ERRORS,
+            _ => &[],
+        };
+        let expected = required.iter().copied().filter(|name| has_all_seeds || !RARE.contains(name));
+        expected.filter(|name| self.count(name) == 0).collect()
     }
 }
 

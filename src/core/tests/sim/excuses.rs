@@ -42,7 +42,7 @@ excuses! {
     WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
         [Faults 25, Restored 25, ShortMemory 30];
     UnclearMajority: "The voters may change, or one is lost or must wait. The phase with a healed majority is skipped.",
-        [Faults 65, Restored 65, ShortMemory 85, Fleet 100];
+        [Faults 65, Restored 65, ShortMemory 85, Fleet 60];
 
     // The effects of a lie, see `world::lies`.
     SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
@@ -112,7 +112,7 @@ excuses! {
     SplitVote: "Four voters split two against two, so the next leader needs a second election.",
         [Sick 15];
     LastingBacklog: "Near their limit, the members carry the load again, but keep-alives still wait after a minute.",
-        [Overload 20];
+        [Overload 17];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
     LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",
@@ -174,10 +174,18 @@ impl Tally {
         }
     }
 
+    /// The excuses whose limit would hold even if each of so many seeds needed them.
+    pub fn unreachable_limits(scenario: Scenario, seeds: u32) -> Vec<Excuse> {
+        // A second history is the purpose of that scenario.
+        let is_limited = |excuse: &Excuse| !matches!((scenario, excuse), (Errors, Excuse::SecondHistory));
+        let always_holds = |excuse: &Excuse| seeds_max(seeds, excuse.percent_max(scenario)) >= seeds;
+        Excuses::ALL.iter().filter(is_limited).filter(always_holds).collect()
+    }
+
     /// The excuses that too many seeds needed.
     pub fn overused(&self) -> Vec<Excuse> {
         let is_overused = |excuse: &Excuse| {
-            f64::from(self.needed[excuse].0) > seeds_max(self.seeds, excuse.percent_max(self.scenario))
+            self.needed[excuse].0 > seeds_max(self.seeds, excuse.percent_max(self.scenario))
         };
         self.needed.keys().copied().filter(is_overused).collect()
     }
@@ -198,23 +206,30 @@ impl fmt::Display for Tally {
 /// How many seeds of a run may need an excuse with this limit.
 ///
 /// Each change of the traces draws a new sample, and a small one can exceed the limit by chance. So
-/// this allows three standard deviations and two seeds more.
-fn seeds_max(seeds: u32, percent: u32) -> f64 {
-    let (seeds, share) = (f64::from(seeds), f64::from(percent) / 100.0);
-    if percent == 0 { 0.0 } else { seeds * share + 3.0 * (seeds * share * (1.0 - share)).sqrt() + 2.0 }
+/// this returns the count that chance exceeds in less than one run in a thousand.
+fn seeds_max(seeds: u32, percent: u32) -> u32 {
+    if percent == 100 {
+        return seeds;
+    }
+    // The binomial distribution, in logarithms because its first terms are tiny in a long run.
+    let share = f64::from(percent) / 100.0;
+    let (mut exactly, mut at_most) = (f64::from(seeds) * (1.0 - share).ln(), 0.0);
+    for count in 0..seeds {
+        at_most += exactly.exp();
+        if at_most > 0.999 {
+            return count;
+        }
+        exactly += (f64::from(seeds - count) / f64::from(count + 1) * share / (1.0 - share)).ln();
+    }
+    seeds
 }
 
 #[test]
-fn chance_fails_less_than_one_run_in_a_thousand() {
-    for (seeds, percent) in [10, 25, 100, 250].into_iter().flat_map(|n| (1..90).map(move |p| (n, p))) {
-        let share = f64::from(percent) / 100.0;
-        let (mut exactly, mut passes) = ((1.0 - share).powf(f64::from(seeds)), 0.0);
-        for count in (0..=seeds).map(f64::from).take_while(|count| *count <= seeds_max(seeds, percent)) {
-            passes += exactly;
-            exactly *= (f64::from(seeds) - count) / (count + 1.0) * share / (1.0 - share);
-        }
-        assert!(passes > 0.999, "{percent} % of {seeds} seeds: {passes}");
-    }
+fn a_limit_allows_only_what_chance_explains() {
+    // Ten coins all show heads once in 1,024 times, and nine once in 512.
+    assert_eq!([seeds_max(10, 50), seeds_max(9, 50), seeds_max(100, 0)], [9, 9, 0]);
+    // 3.09 standard deviations of 70.7.
+    assert!((10_218..=10_219).contains(&seeds_max(20_000, 50)));
 }
 
 #[test]

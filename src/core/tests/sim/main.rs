@@ -38,10 +38,7 @@ mod trace;
 mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
-use coverage::{
-    Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_IN_A_GROUP, REQUIRED_WITH_ERRORS,
-    REQUIRED_WITH_SHORT_MEMORY,
-};
+use coverage::Coverage;
 use excuses::{Excuses, Tally};
 use options::{Options, Scenario};
 use std::any::Any;
@@ -114,16 +111,21 @@ fn for_each(numbers: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     });
 }
 
-/// Runs `SIM_SEEDS` seeds, and fails if one of them fails, or if too many need an excuse. The
-/// default is `count` with `SIM_ALL_SEEDS`, and otherwise a quarter of it.
+/// Runs `SIM_SEEDS` seeds, and fails if one of them fails, too many need an excuse, or a required event
+/// is missing. The default is `count` with `SIM_ALL_SEEDS`, and otherwise a quarter of it.
 #[allow(clippy::unwrap_used)] // helper of tests
-fn run_seeds(count: u64, scenario: Scenario, options: impl Fn(u64) -> Options + Sync) -> (u64, Coverage) {
+fn run_seeds(count: u64, scenario: Scenario, options: impl Fn(u64) -> Options + Sync) {
     let failed = Mutex::new(Vec::new());
     let coverage = Mutex::new(Coverage::default());
     let (tally, replay) = (Mutex::new(Tally::new(scenario)), scenario.variable());
     let from = number("SIM_FROM").unwrap_or(0);
-    let count = if number("SIM_ALL_SEEDS").is_some() { count } else { count / 4 };
-    let seeds = number("SIM_SEEDS").unwrap_or(count);
+    assert_eq!(
+        Tally::unreachable_limits(scenario, count as u32),
+        [],
+        "no result of all seeds exceeds these limits"
+    );
+    let default = if number("SIM_ALL_SEEDS").is_some() { count } else { count / 4 };
+    let seeds = number("SIM_SEEDS").unwrap_or(default);
     let began = std::time::Instant::now();
     for_each(from..from + seeds, |seed| {
         if let Ok((trace, covered, excuses)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
@@ -144,20 +146,18 @@ fn run_seeds(count: u64, scenario: Scenario, options: impl Fn(u64) -> Options + 
         failed.is_empty(),
         "failing seeds: {failed:?}; replay one with {replay}SIM_SEED=n cargo test --test sim one_seed -- --nocapture"
     );
-    // The limits assume the usual share of accidents.
+    // The limits and the required events assume the usual share of accidents.
     if number("SIM_ACCIDENTS").is_none() {
         assert_eq!(tally.overused(), [], "too many seeds needed these excuses:\n{tally}");
+        if seeds >= count / 4 {
+            assert_eq!(coverage.missing(scenario, seeds >= count), [""; 0], "these events never occurred");
+        }
     }
-    (seeds, coverage)
 }
 
 #[test]
 fn faults_lose_nothing_and_a_healed_cluster_converges() {
-    let (seeds, coverage) = run_seeds(SEEDS, Scenario::Faults, options_of);
-    // With accidents in every seed, the events that need an intact cluster are too rare.
-    if seeds >= 1_000 && number("SIM_ACCIDENTS").is_none() {
-        assert_eq!(coverage.missing(REQUIRED), Vec::<&str>::new(), "these events never occurred");
-    }
+    run_seeds(SEEDS, Scenario::Faults, options_of);
 }
 
 #[test]
@@ -170,47 +170,22 @@ fn restored_machines_lose_nothing_and_the_cluster_converges() {
 #[test]
 fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
     let options = |seed| options_of(seed).with_short_memory(seed);
-    let (seeds, coverage) = run_seeds(MEMORY_SEEDS, Scenario::ShortMemory, options);
-    if seeds >= 100 {
-        assert_eq!(
-            coverage.missing(REQUIRED_WITH_SHORT_MEMORY),
-            Vec::<&str>::new(),
-            "these events never occurred"
-        );
-    }
+    run_seeds(MEMORY_SEEDS, Scenario::ShortMemory, options);
 }
 
 #[test]
 fn a_fleet_loses_nothing_and_heals_while_its_machines_are_replaced() {
-    let (seeds, coverage) =
-        run_seeds(SEEDS / 10, Scenario::Fleet, |seed| Options::from_seed(seed).with_fleet(seed));
-    if seeds >= 100 {
-        assert_eq!(coverage.missing(REQUIRED_IN_A_FLEET), Vec::<&str>::new(), "these events never occurred");
-    }
+    run_seeds(SEEDS / 10, Scenario::Fleet, |seed| Options::from_seed(seed).with_fleet(seed));
 }
 
 #[test]
 fn a_scaling_group_that_waits_for_health_never_loses_the_quorum() {
-    let (seeds, coverage) =
-        run_seeds(SEEDS / 25, Scenario::Group, |seed| Options::from_seed(seed).with_scaling_group(seed));
-    if seeds >= 40 {
-        assert_eq!(coverage.missing(REQUIRED_IN_A_GROUP), Vec::<&str>::new(), "these events never occurred");
-    }
+    run_seeds(SEEDS / 25, Scenario::Group, |seed| Options::from_seed(seed).with_scaling_group(seed));
 }
 
 #[test]
 fn an_operator_who_errs_loses_no_write_and_hears_of_each_second_cluster() {
-    let (seeds, coverage) =
-        run_seeds(SEEDS / 5, Scenario::Errors, |seed| Options::from_seed(seed).with_errors(seed));
-    if seeds >= 200 {
-        assert_eq!(coverage.missing(REQUIRED_WITH_ERRORS), Vec::<&str>::new(), "these events never occurred");
-    }
-}
-
-#[test]
-fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
-    let seed = 62_000_657;
-    run(seed, options_of(seed));
+    run_seeds(SEEDS / 5, Scenario::Errors, |seed| Options::from_seed(seed).with_errors(seed));
 }
 
 #[test]

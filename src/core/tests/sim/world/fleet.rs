@@ -12,6 +12,7 @@ use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
     Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
 };
+use raft::eraftpb::{Entry, EntryType};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,6 +98,25 @@ impl World {
                 || self.fleet.departures.get(voter).is_some_and(|it| it.is_final)
         };
         is_reckless || quorum(self.votes.membership(), |voter| !goes(voter))
+    }
+
+    /// The voters that stay and know the newest membership. `None` while a log has a further change.
+    pub(super) fn settled_voters(&self) -> Option<Vec<u64>> {
+        let is_open = |entry: &Entry| {
+            entry.index > self.votes.applied() && entry.get_entry_type() != EntryType::EntryNormal
+        };
+        let is_changing = |member: &Member| {
+            let in_memory = member.replica.as_ref().map(Replica::log_entries).unwrap_or_default();
+            member.disk.entries().iter().chain(&in_memory).any(is_open)
+        };
+        let voters = &self.votes.membership().voters;
+        let stays = |member: &&Member| {
+            voters.contains(&member.id)
+                && member.membership.voters == *voters
+                && !self.fleet.departures.contains_key(&member.id)
+        };
+        (!self.living().any(is_changing))
+            .then(|| self.living().filter(stays).map(|member| member.id).collect())
     }
 
     fn add_newcomer(&mut self, at_address_of: Option<u64>) {
@@ -298,8 +318,12 @@ impl World {
 
         let state = self.newest_state()?;
         let Some(healing) = state.healing else {
+            let has_cause = state
+                .members
+                .iter()
+                .any(|(id, info)| info.command_version == 0 && self.operator.lost.contains(id));
             let is_excused =
-                state.enabled_version < HEALING_VERSION && allowed.has(Excuse::HealingNeedsUpgrade);
+                has_cause && state.enabled_version == 0 && allowed.has(Excuse::HealingNeedsUpgrade);
             return (!is_excused).then(|| "self-healing has not begun".to_owned());
         };
         if !healing.is_on {

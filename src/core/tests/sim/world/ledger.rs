@@ -2,13 +2,12 @@
 //! histories. The writes of the ledger have keys of their own, which nothing changes or deletes.
 
 use super::World;
-use crate::bugs::Bug;
 use crate::disk::Disk;
 use crate::excuses::Excuse;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::proto::command::{Entry, request::Body};
-use quorate_core::replica::{Input, Reply, State, Token};
+use quorate_core::replica::{FOUNDINGS_VERSION, Input, Reply, State, Token};
 use quorate_core::store::{Command, Key};
 use raft::eraftpb::EntryType;
 use rand::seq::IteratorRandom as _;
@@ -22,6 +21,8 @@ pub(super) struct Ledger {
     written: u64,
     /// Each acknowledged write, with the founding of the member that has answered.
     acknowledged: BTreeMap<u64, Option<u64>>,
+    /// The acknowledged writes of a new cluster that was still to get the value of its founding.
+    before_founding: BTreeSet<u64>,
     /// The writes in data directories that were moved aside.
     aside: BTreeSet<u64>,
     /// The writes whose last copy was on a machine that was lost or emptied.
@@ -34,6 +35,10 @@ impl Ledger {
             && (FIRST_TOKEN..FIRST_TOKEN + self.written).contains(token)
         {
             self.acknowledged.insert(token - FIRST_TOKEN, founding_of(state));
+            // A cluster that has settled on an older version waits for no value.
+            if state.foundings.is_empty() && !(1..FOUNDINGS_VERSION).contains(&state.enabled_version) {
+                self.before_founding.insert(token - FIRST_TOKEN);
+            }
         }
     }
 
@@ -108,12 +113,10 @@ impl World {
     pub(super) fn check_copies(&mut self) {
         let (copies, ledger) = (self.copies(), &self.ledger);
         let is_gone = |number: &u64| !copies.contains(number) && !ledger.destroyed.contains(number);
-        let gone: Vec<_> = ledger.acknowledged.iter().filter(|(number, _)| is_gone(number)).collect();
-        // A program without such values has no excuse, because it would need one forever.
-        let has_values = !self.has_bug(Bug::FoundingsAlike);
-        for (number, founding) in &gone {
+        let gone: Vec<_> = ledger.acknowledged.keys().copied().filter(is_gone).collect();
+        for number in &gone {
             assert!(
-                has_values && founding.is_none(),
+                ledger.before_founding.contains(number),
                 "the last copy of the acknowledged write {number} is gone"
             );
         }

@@ -26,11 +26,13 @@ impl World {
     /// Heals a majority of the voters. The other members are down, partitioned, or partly
     /// partitioned. A write must succeed within a time limit.
     pub fn heal_majority(&mut self) {
-        let Some(mut ids) = self.agreed_voters() else {
+        let mut ids = self.agreed_voters().unwrap_or_default();
+        let voters = if self.heals() { self.votes.membership().voters.len() } else { ids.len() };
+        let count = voters / 2 + 1;
+        if ids.len() < count {
             return self.excuse(Excuse::UnclearMajority);
-        };
+        }
         let mut core = BTreeSet::new();
-        let count = ids.len() / 2 + 1;
         while core.len() < count {
             core.insert(ids.swap_remove(self.rng.random_range(0..ids.len())));
         }
@@ -101,16 +103,18 @@ impl World {
     }
 
     /// Returns the voters if all of them have applied the same membership and no machine is lost.
-    /// Otherwise it is unclear which members are a quorum.
+    /// Otherwise it is unclear which members are a quorum. In a fleet, returns only the voters that stay.
     fn agreed_voters(&self) -> Option<Vec<u64>> {
         // A member that was restored from a copy does not vote until it has caught up.
         // One with an objection waits for the member that objects.
         let waits = |member: &crate::member::Member| member.restored || !member.disk.objectors.is_empty();
-        if self.members.iter().any(waits)
-            || !self.operator.lost.is_empty()
-            || self.may_have_forked
-            || self.heals()
-        {
+        if self.members.iter().any(waits) || self.may_have_forked {
+            return None;
+        }
+        if self.heals() {
+            return self.settled_voters();
+        }
+        if !self.operator.lost.is_empty() {
             return None;
         }
         if self.options.membership_every_ms == 0 && !self.has_accidents() {

@@ -30,6 +30,10 @@ impl Votes {
         &self.membership
     }
 
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
     pub(super) fn note_deaths(&mut self, now: u64, lost: &BTreeSet<u64>) {
         if lost.len() > self.died_at.len() {
             for id in lost {
