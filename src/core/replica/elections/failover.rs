@@ -6,7 +6,7 @@
 //!
 //! The voters campaign in turn, in the order of their ids. The turns repeat, because a voter may notice the
 //! loss after another one has asked it. Two turns can still coincide. Both pre-votes would succeed and
-//! split the vote, so one of the two members gives way.
+//! split the vote, so one of the two members withdraws.
 
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;

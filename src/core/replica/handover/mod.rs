@@ -1,6 +1,6 @@
-//! A leader hands over when another member would serve the cluster clearly better.
+//! A leader transfers its leadership when another member would serve the cluster clearly better.
 //!
-//! For the network, it compares its own standing with those that the others report (`peers::links`).
+//! For the network, it compares its reach and round trips with those of the others (`peers::links`).
 //!
 //! For the disk, the evidence is an entry that is committed before this leader has it: the others
 //! are then a quorum that is faster without it. The leader *loses* that race if it needs more than
@@ -18,7 +18,7 @@
 //! unreliable (`peers::disk_reports`), or that it was slow (`placement`). A leader that an operator has chosen
 //! stays, unless it becomes clearly worse than it was then.
 //!
-//! A hand-over is Raft's transfer of the leadership, so a wrong estimate costs only an election.
+//! This is Raft's leadership transfer, so a wrong estimate costs only an election.
 //!
 //! A leader whose links to a quorum carry no data cannot transfer its log. It resigns instead
 //! ([`resign_if_stalled`]).

@@ -1,4 +1,4 @@
-//! Finds out which members run, before the leader changes the voters.
+//! Finds out which members are alive, before the leader changes the voters.
 //!
 //! Recent messages and open connections are not enough: a machine may have lost power a moment ago.
 //! So the leader sends heartbeats with a new context, which `raft` repeats in its answers. It counts

@@ -1,8 +1,9 @@
 //! What the other members do after an operator has let one member continue alone.
 //!
-//! The recovered member S names the recovery in its report, which it signs with the key of its data directory. An
-//! old member believes that only if it lists S with this key, and has asked at the listed address. So a rehearsal
-//! on a copy convinces nobody. The rest of the survey shows whether the operator was right:
+//! In a *survey*, a member asks all others for a report. The recovered member S names the recovery in its report,
+//! and signs it with its data directory's key. An old member trusts the report only if it lists S with this key,
+//! and has asked at the listed address. So a trial recovery on a copy has no effect on the cluster. The other
+//! reports show whether the recovery was needed:
 //!
 //! | the old members that answer, including this one | this member |
 //! | --- | --- |
@@ -19,8 +20,8 @@
 //! Nobody gives way to a disputed recovery, and both sides raise the alarm while they meet. Two members that were
 //! both recovered are disputed too.
 //!
-//! A call is not verified, so any host that reaches the peer port can dispute a recovery. That only leaves
-//! the old members to the operator.
+//! A call is not verified, so any host that reaches the peer port can dispute a recovery. The operator must
+//! then stop the old members by hand.
 
 use crate::proto::peer::{Recovery, Report};
 use crate::replica::effects::Effects;

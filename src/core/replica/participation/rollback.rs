@@ -30,7 +30,7 @@
 //!
 //! # If all members were rolled back
 //!
-//! Then no member has the lost entries. When all other known members have answered the survey, the
+//! Then no member has the lost entries. When all other known members have reported their logs, the
 //! member votes for a candidate whose log is at least as up to date as all the reported logs. It
 //! may also be that candidate itself.
 //!

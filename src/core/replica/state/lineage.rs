@@ -1,15 +1,15 @@
-//! Tells apart histories that have the same cluster id.
+//! Detects a split brain: two histories with the same cluster id.
 //!
-//! The id follows from the settings, as in etcd, so two foundings with the same settings share it. Therefore the
-//! first leader writes a random value into the log, and each recovery adds another one to the state. The state also
-//! records the log position after which each value appeared:
+//! The id follows from the settings, as in etcd, so two clusters that are bootstrapped with the same settings
+//! share it. Therefore the first leader writes a random value into the log, and each recovery adds another one to
+//! the state. A *founding* is such a value, with the log position after which it appeared:
 //!
 //! ```text
 //!  index   1 .. 4  5 ............ 90  91 ......
 //!  A       ....... f ...........................     the cluster
 //!  B       ....... f ..............   r .......      recovered from a member whose log ended at 90
 //!  C       ....... f .........                       may still become A or B
-//!  D       .... g ..............................     founded again with the same settings
+//!  D       .... g ..............................     bootstrapped again with the same settings
 //! ```
 //!
 //! A member that has passed the position of a value, but lacks the value, has another history. So A differs from B,

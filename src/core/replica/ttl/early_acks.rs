@@ -1,10 +1,10 @@
 //! Lets a leader answer the keep-alives that their members cannot answer in time.
 //!
 //! Such a member is far behind, or the disks hang. The leader renews the leases with an entry of its own,
-//! which no change of the rights can refuse. It answers when that entry is applied, or earlier if the entry
+//! which no permission change can refuse. It answers when that entry is applied, or earlier if the entry
 //! is late too.
 //!
-//! Clients give a lease up if they get no answer within its TTL. An answer before the commit is an
+//! Clients give up a lease if they get no answer within its TTL. An answer before the commit is an
 //! *early acknowledgement*. This leader honours it, because the renewal is in its log before any later
 //! expiry. But the next leader may lack that entry, so it must learn that early acknowledgements are open:
 //!
@@ -14,7 +14,7 @@
 //!  next leader                                                        restarts the short TTLs
 //! ```
 //!
-//! - A voter answers in the term of the leader, so before it votes in a later one. At least one voter of
+//! - A voter answers in the leader's term, so before it votes in a later one. At least one voter of
 //!   the next leader has the note.
 //! - A member that starts has forgotten its note, so it assumes that early acknowledgements are open. It
 //!   keeps that assumption until it gets a ping that was sent after its start.
@@ -26,10 +26,10 @@
 //! state shows that, unless commits take longer than the TTL. Then an earlier renewal of this leader, which
 //! is in the log before that expiry, is the proof.
 //!
-//! The leader acknowledges nothing early while a voter may run a program that does not know these rules.
+//! The leader acknowledges nothing early while a voter may run a release that does not know these rules.
 //!
 //! A keep-alive also waits for the disks if the next leader would not restart its lease: the TTL is
-//! above 60 s, or has begun again twice since its last renewal. And it waits if the disk of the leader
+//! above 60 s, or was restarted twice since its last renewal. And it waits if the leader's disk
 //! stopped just before it had stored the grant of the lease, or a change of the users.
 
 use crate::proto::command::request::Body;
