@@ -128,7 +128,7 @@ def overload_until_alert(ctx, prometheus, others):
     prometheus.set_targets([*others, member])
     deadline = time.monotonic() + 60
     for first in itertools.count(1, 500):
-        leases = Leases(member, range(first, first + 500), ttl=15)
+        leases = Leases(ctx, member, range(first, first + 500), ttl=15)
         leases.wait_for_a_third_of_the_ttl()
         disk.delay("sync", 1000)
         leases.renew(ctx, streams=40)

@@ -186,7 +186,7 @@ def overload(ctx, name):
     member = ctx.member(name, "-name", name, *ctx.urls(), "-election-timeout", 5000)
     disk = FaultyDisk(ctx, member)
     ctx.wait_healthy([member.start()])
-    fresh, fleet = Leases(member, range(1, 1001), ttl=600), Leases(member, range(2001, 10_001), ttl=75)
+    fresh, fleet = Leases(ctx, member, range(1, 1001), ttl=600), Leases(ctx, member, range(2001, 10_001), ttl=75)
 
     def waiting():
         return metric(member.url, "quorate_keep_alives_waiting") or 0
@@ -195,8 +195,11 @@ def overload(ctx, name):
     fresh.renew(ctx, streams=40)
     eventually(lambda: waiting() > 0, 30, "the flood waits")
     time.sleep(2)
-    gateway.call(member, "lease/grant", {"TTL": 600}, timeout=60)
+    # By its TTL, the keep-alive of this lease would be the last in the backlog.
+    lease = gateway.call(member, "lease/grant", {"TTL": 6000}, timeout=60)["ID"]
     expect_unless_busy(waiting() > 0, "the new lease has waited for the flood")
+    gateway.call(member, "lease/keepalive", {"ID": lease}, timeout=60)
+    expect_unless_busy(waiting() > 0, "the first keep-alive has waited for the flood")
     disk.heal()
     fresh.expect_renewed()
 

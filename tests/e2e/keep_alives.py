@@ -24,13 +24,16 @@ def grant_many(member, leases, ttl):
 
 
 class Leases:
-    def __init__(self, member, ids, ttl):
+    def __init__(self, ctx, member, ids, ttl):
         grant_many(member, ids, ttl)
-        self.member, self.ids, self.ttl, self.granted = member, ids, ttl, time.monotonic()
-        self.streams = []
+        self.member, self.ids, self.ttl, self.streams = member, ids, ttl, []
+        # The first keep-alive of a lease would skip the backlog.
+        self.renew(ctx, streams=1)
+        self.expect_renewed()
+        self.renewed, self.streams = time.monotonic(), []
 
     def wait_for_a_third_of_the_ttl(self):
-        time.sleep(max(0, self.granted + self.ttl / 3 - time.monotonic()))
+        time.sleep(max(0, self.renewed + self.ttl / 3 - time.monotonic()))
 
     def renew(self, ctx, streams):
         """Each thousand of the leases gets this number of streams, and a keep-alive for each lease on each of them."""

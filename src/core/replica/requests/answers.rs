@@ -29,6 +29,9 @@ impl Requests {
         effects.events.extend(outcome.changes.events);
         effects.revisions.extend(outcome.changes.revisions);
         effects.watchers_cleared |= outcome.changes.cleared;
+        for lease in outcome.granted {
+            self.backlog.on_granted(lease);
+        }
 
         for applied in outcome.writes {
             if let Some(token) = self.take_own(applied.session, applied.number) {

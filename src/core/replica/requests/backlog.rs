@@ -11,6 +11,9 @@
 //!
 //! Only the leader can keep a lease alive while its keep-alive waits. So a keep-alive passes the limit before
 //! its lease is in danger.
+//!
+//! The first keep-alive of a lease does not wait. etcd's Go client and jetcd give up if it has no answer after
+//! 5 s, whatever the TTL is. A member refuses grants during a long backlog, which limits these keep-alives.
 
 use crate::proto::command::request::Body;
 use crate::replica::effects::Token;
@@ -22,6 +25,9 @@ use std::time::Duration;
 
 /// A keep-alive passes the limit this many election timeouts before its lease ends.
 const MARGIN_TIMEOUTS: u32 = 2;
+
+/// A member remembers at least this many grants, and at most twice as many. That takes about 2 MiB.
+const GRANTS_KEPT: usize = 1 << 15;
 
 /// The turn of a keep-alive, and a number that follows its arrival.
 type Place = (Duration, u64);
@@ -43,16 +49,31 @@ pub(super) struct Backlog {
     waiting: BTreeMap<Place, Box<Waiting>>,
     by_due: BTreeSet<(Duration, Place)>,
     next_number: u64,
+    /// The initial deadlines of the latest leases, in two generations. A lease that still has its initial
+    /// deadline was never renewed, through any member.
+    grants: [BTreeMap<i64, ClusterTime>; 2],
 }
 
 impl Backlog {
     pub(super) fn new(election_timeout: Duration) -> Self {
-        let (waiting, by_due) = Default::default();
-        Self { margin: election_timeout * MARGIN_TIMEOUTS, waiting, by_due, next_number: 0 }
+        let (waiting, by_due, grants) = Default::default();
+        Self { margin: election_timeout * MARGIN_TIMEOUTS, waiting, by_due, next_number: 0, grants }
     }
 
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
+    }
+
+    pub(super) fn on_granted(&mut self, lease: Lease) {
+        if self.grants[0].len() >= GRANTS_KEPT {
+            self.grants[1] = std::mem::take(&mut self.grants[0]);
+        }
+        self.grants[0].insert(lease.id, lease.deadline);
+    }
+
+    /// Whether this is the first keep-alive of a lease. Returns `true` at most once for each grant.
+    fn take_first(&mut self, lease: &Lease) -> bool {
+        self.grants.iter_mut().any(|grants| grants.remove(&lease.id) == Some(lease.deadline))
     }
 
     /// Adds a keep-alive at the cluster time `time`. Without a lease, it does not wait: this member may not
@@ -65,6 +86,7 @@ impl Backlog {
         time: ClusterTime,
         now: Duration,
     ) {
+        let lease = lease.filter(|lease| !self.take_first(lease));
         let (left, ttl) = lease.map_or_else(Default::default, |lease| {
             let left = Duration::from_millis(lease.deadline.0.saturating_sub(time.0));
             (left, Duration::from_secs(lease.ttl.unsigned_abs()))
@@ -168,6 +190,20 @@ mod tests {
         }
         assert_eq!(backlog.delay(now + ms(100)), ms(100));
         assert_eq!(take(&mut backlog, 3, now), [3, 5, 6]);
+    }
+
+    #[test]
+    fn only_the_first_keep_alive_of_a_lease_skips_the_backlog() {
+        let mut backlog = Backlog::new(ms(1000));
+        let lease = |id, deadline| Lease { id, ttl: 60, deadline: ClusterTime(deadline), restarts: 0 };
+        backlog.on_granted(lease(1, 60_000));
+        backlog.on_granted(lease(2, 60_000));
+        let (new, renewed_elsewhere) = (lease(1, 60_000), lease(2, 60_500));
+        for (token, lease) in [(1, renewed_elsewhere), (2, new), (3, new)] {
+            let body = Body::WriteV3(WriteV3::default());
+            backlog.push(Token(token), body, Some(lease), ClusterTime(1000), ms(0));
+        }
+        assert_eq!(take(&mut backlog, 0, ms(0)), [2]);
     }
 
     #[test]

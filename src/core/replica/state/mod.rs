@@ -28,7 +28,7 @@ pub(crate) mod version;
 
 use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
-use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry, Request, Write};
+use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry, Request, Write, write_v3};
 use crate::proto::state::{Founding, Migration, Renumbering};
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
@@ -36,7 +36,7 @@ use crate::replica::state::healing::Healing;
 use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
-use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3};
+use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3, Lease};
 use crate::store::{ClusterTime, ErrorCode, Event, HistoryLimits, Store, StoreError};
 use crate::strict::Strict as _;
 use prost::Message as _;
@@ -109,6 +109,8 @@ pub(crate) struct EntryOutcome {
     pub writes: Vec<Applied>,
     /// Results of v3 commands, with session and number.
     pub writes_v3: Vec<(u64, u64, Result<AppliedV3, ErrorV3>)>,
+    /// The leases that were granted.
+    pub granted: Vec<Lease>,
     /// Announcements, steps of a migration, and requests to enable a version that were applied: session
     /// and number.
     pub announced: Vec<(u64, u64)>,
@@ -226,7 +228,15 @@ impl State {
                 results.writes.push(Applied { session, number, result });
             }
             Some(Body::WriteV3(write)) => {
+                let grant = if let Some(write_v3::Command::Grant(grant)) = &write.command {
+                    Some(grant.id)
+                } else {
+                    None
+                };
                 let result = self.write_v3(write, &mut results.changes);
+                if let (Some(id), Ok(_)) = (grant, &result) {
+                    results.granted.extend(self.store.lease(id));
+                }
                 results.writes_v3.push((session, number, result));
             }
 
