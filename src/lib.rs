@@ -111,6 +111,7 @@ mod crash;
 
 mod addressee;
 mod backoff;
+mod boot_time;
 mod discovery;
 mod embed;
 mod frontend;

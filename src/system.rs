@@ -8,6 +8,7 @@ pub(crate) use calls::*;
 mod calls {
     use rustix::fs::{Advice, AtFlags, CWD, StatxAttributes, StatxFlags};
     use rustix::process::{self, Signal};
+    use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
     use std::os::fd::AsFd;
@@ -15,6 +16,9 @@ mod calls {
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
     use std::time::Duration;
+
+    /// A monotonic clock that keeps running during a suspend.
+    pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
 
     /// The memory of the machine.
     pub(crate) fn memory_bytes() -> u64 {
@@ -85,12 +89,16 @@ mod calls {
 #[allow(clippy::unnecessary_wraps, reason = "the signatures are those for Linux")]
 mod calls {
     use rustix::process::Signal;
+    use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
     use std::os::fd::AsFd;
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
     use std::time::Duration;
+
+    /// On macOS, this clock counts sleep.
+    pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
     fn needs_linux<T>() -> io::Result<T> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "this needs Linux"))

@@ -3,14 +3,14 @@
 use super::client::Client;
 use super::error::Error;
 use super::keeper::{Keeper, Stop};
-use super::lease::Lease;
+use super::lease::{Lease, Lost};
 use super::operations::{Depth, renewable};
 use crate::backoff::Backoff;
+use crate::boot_time::BootTime;
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Time between two attempts if no event tells when the key is free.
@@ -21,7 +21,8 @@ impl Client {
     ///
     /// The key contains `name` while this process is the leader, so others can find the leader with
     /// [`Client::get`]. If the process crashes, another one is elected after `ttl`, which is at
-    /// least 300 ms. The candidates have no order; those of the v3 client have one.
+    /// least 300 ms. The candidates have no order; those of the v3 client have one. An empty directory at
+    /// `key`, such as a lock leaves behind, is removed.
     ///
     /// # Candidates that use v3
     ///
@@ -86,6 +87,9 @@ impl Client {
                 else {
                     return Ok(());
                 };
+                if stop.requested.is_cancelled() {
+                    return lease.give_up().await;
+                }
                 let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
                 _ = elected.send((lease.created_index(), valid_until));
                 let rival = Box::pin(client.warn_of_v3_rival(&key, |warning| tracing::warn!("{warning}")));
@@ -109,11 +113,14 @@ impl Client {
         give_up: &CancellationToken,
     ) -> Result<Option<Lease>, Error> {
         while !give_up.is_cancelled() {
-            let sent = Instant::now();
+            let sent = BootTime::now();
             let outcome = match self.create(key, name).ttl(ttl).await {
                 Ok(node) => {
                     let mut lease = Lease::new(self.clone(), node, ttl, sent);
-                    if lease.confirm().await.is_ok() {
+                    // After `give_up`, the caller releases the key.
+                    let turn =
+                        give_up.run_until_cancelled(Box::pin(self.wait_for_flat_holder(&mut lease))).await;
+                    if !matches!(turn, Some(Err(_))) {
                         return Ok(Some(lease));
                     }
                     // If this fails, the key expires.
@@ -134,14 +141,34 @@ impl Client {
         Ok(None)
     }
 
+    /// Keeps the new key until no v3 client is ahead of it.
+    async fn wait_for_flat_holder(&self, lease: &mut Lease) -> Result<(), Lost> {
+        let (key, patience) = (lease.key().to_owned(), lease.ttl() / 3);
+        let turn = async {
+            let mut holder = None;
+            while self.find_flat_holder(&key, &key, patience, &mut holder).await {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            () = turn => {}
+            lost = lease.keep() => return Err(lost),
+        }
+        lease.confirm().await
+    }
+
     /// Waits until the key is removed, and reads it again after each `ttl`. May return earlier.
     async fn wait_for_removal(&self, key: &str, ttl: Duration) -> Result<(), Error> {
         loop {
             match self.read(key, false, Depth::Node).await {
                 Ok(read) => {
+                    // A lock may have left the directory. After an error, the next round tries again.
+                    if read.node.dir && Box::pin(self.remove_empty_tree(key)).await.unwrap_or(false) {
+                        return Ok(());
+                    }
                     // The directory of a v3 lock disappears without an event.
                     let patience = if read.node.dir { POLL } else { ttl };
-                    self.next_change(key, read.index, Instant::now() + patience).await;
+                    self.next_change(key, read.index, BootTime::now() + patience).await;
                 }
                 Err(Error::NotFound(_)) => return Ok(()),
                 Err(Error::PermissionDenied(_)) => {
@@ -163,7 +190,7 @@ impl Client {
 pub struct Leadership {
     pub(super) token: u64,
     /// The time until which this process is certainly the leader; `None` when the leadership is lost.
-    pub(super) valid_until: watch::Receiver<Option<Instant>>,
+    pub(super) valid_until: watch::Receiver<Option<BootTime>>,
     pub(super) keeper: Keeper,
 }
 
@@ -178,11 +205,11 @@ impl Leadership {
         self.token
     }
 
-    /// Whether this process is still the leader.
+    /// Whether this process is still the leader. The time during which the machine was suspended counts.
     #[must_use]
     pub fn is_held(&self) -> bool {
         let is_renewed = self.valid_until.has_changed().is_ok();
-        is_renewed && self.valid_until.borrow().is_some_and(|end| Instant::now() < end)
+        is_renewed && self.valid_until.borrow().is_some_and(|end| BootTime::now() < end)
     }
 
     /// Waits until this process must stop acting as the leader.
@@ -209,7 +236,7 @@ impl Leadership {
 /// Renews the leadership until it is lost. Deletes the key when the program drops it.
 async fn hold(
     mut lease: Lease,
-    valid_until: watch::Sender<Option<Instant>>,
+    valid_until: watch::Sender<Option<BootTime>>,
     rival: impl Future<Output = Infallible>,
     stop: &Stop,
 ) -> Result<(), Error> {

@@ -2,12 +2,13 @@
 
 use super::client::Client;
 use super::error::Error;
-use super::operations::{Condition, Write};
+use super::operations::{Condition, TTL_MAX, Write};
 use super::release::release;
 use super::types::Node;
 use crate::backoff::Backoff;
+use crate::boot_time::BootTime;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::sleep_until;
 
 /// Why a lease has ended.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +19,12 @@ pub(crate) enum Lost {
     /// No other process gets the key before [`Lease::valid_until`]. Contains the last error.
     #[error("it could not be refreshed in time: {0}")]
     Unreachable(String),
+}
+
+impl Lost {
+    pub(crate) fn no_response() -> Self {
+        Self::Unreachable("no response".to_owned())
+    }
 }
 
 /// A key with a time to live that belongs to this process.
@@ -34,29 +41,56 @@ pub(crate) struct Lease {
     /// The index of the last renewal that was confirmed.
     pub(super) modified_index: u64,
     /// When the last write that was confirmed was sent.
-    renewed: Instant,
+    renewed: BootTime,
+    /// Time between two renewals.
+    interval: Duration,
+    /// See [`Self::keep_at_least`].
+    minimum: Option<BootTime>,
 }
 
 impl Lease {
     /// Takes over a key that this process has written with this time to live. The request was sent at
     /// `sent`.
-    pub(crate) fn new(client: Client, node: Node, ttl: Duration, sent: Instant) -> Self {
+    pub(crate) fn new(client: Client, node: Node, ttl: Duration, sent: BootTime) -> Self {
         let Node { key, value, created_index, modified_index, .. } = node;
-        Self { client, key, ttl, value, created_index, modified_index, renewed: sent }
+        Self {
+            client,
+            key,
+            ttl,
+            value,
+            created_index,
+            modified_index,
+            renewed: sent,
+            interval: ttl / 3,
+            minimum: None,
+        }
     }
 
     pub(crate) fn key(&self) -> &str {
         &self.key
     }
 
-    /// Time between two renewals. Two can fail before the key expires.
-    pub(crate) fn interval(&self) -> Duration {
-        self.ttl / 3
+    pub(crate) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    pub(crate) fn set_renewals_per_ttl(&mut self, count: u32) {
+        self.interval = self.ttl / count;
+    }
+
+    /// Makes the key last for this time from now, even if it is released or this process dies.
+    pub(crate) async fn keep_at_least(&mut self, time: Duration) -> Result<(), Lost> {
+        self.minimum = Some(BootTime::now() + time.min(TTL_MAX));
+        self.renew_in_time().await.inspect_err(|_| self.minimum = None)
+    }
+
+    fn minimum_left(&self) -> Duration {
+        self.minimum.map_or(Duration::ZERO, BootTime::remaining)
     }
 
     /// When to call [`Lease::renew`] again. This is in the past if the last response took long.
-    pub(crate) fn next_renewal(&self) -> Instant {
-        self.renewed + self.interval()
+    pub(crate) fn next_renewal(&self) -> BootTime {
+        self.renewed + self.interval
     }
 
     pub(crate) fn created_index(&self) -> u64 {
@@ -64,7 +98,7 @@ impl Lease {
     }
 
     /// The key exists at least until this time, unless somebody deletes it.
-    pub(crate) fn valid_until(&self) -> Instant {
+    pub(crate) fn valid_until(&self) -> BootTime {
         self.renewed + self.ttl
     }
 
@@ -78,7 +112,7 @@ impl Lease {
     }
 
     /// Watches the key until the next renewal is due, and renews it.
-    pub(super) async fn renew_when_due(&mut self) -> Result<(), Lost> {
+    pub(crate) async fn renew_when_due(&mut self) -> Result<(), Lost> {
         match self.client.next_change(&self.key, self.modified_index, self.next_renewal()).await {
             Some(event) if event.is_removal() => Err(Lost::Gone),
             // After any other change, the renewal finds out who owns the key.
@@ -89,27 +123,28 @@ impl Lease {
     /// Renews the key if that is overdue. Call this before the work starts: after a late response,
     /// another process may own the key.
     pub(crate) async fn confirm(&mut self) -> Result<(), Lost> {
-        if Instant::now() < self.next_renewal() { Ok(()) } else { self.renew_in_time().await }
+        if BootTime::now() < self.next_renewal() { Ok(()) } else { self.renew_in_time().await }
     }
 
     /// Repeats a renewal until a third of the TTL is left, in which the owner can stop its work.
     async fn renew_in_time(&mut self) -> Result<(), Lost> {
-        let give_up = self.valid_until() - self.interval();
-        let mut reason = "no response".to_owned();
+        let give_up = self.valid_until() - self.ttl / 3;
+        let mut lost = Lost::no_response();
         let mut backoff = Backoff::SHORT;
-        while Instant::now() < give_up {
-            match timeout_at(give_up, self.renew()).await {
+        while BootTime::now() < give_up {
+            match give_up.limit(Box::pin(self.renew())).await {
                 // The process may have been suspended while the response arrived.
-                Ok(Ok(())) if Instant::now() < self.valid_until() - self.interval() => return Ok(()),
-                Ok(Err(Error::NotFound(_) | Error::IsDirectory(_) | Error::NotADirectory(_))) => {
+                Some(Ok(())) if BootTime::now() < self.valid_until() - self.ttl / 3 => return Ok(()),
+                Some(Err(Error::NotFound(_) | Error::IsDirectory(_) | Error::NotADirectory(_))) => {
                     return Err(Lost::Gone);
                 }
-                Ok(Err(error)) => reason = error.to_string(),
-                Ok(Ok(())) | Err(_) => break,
+                Some(Err(error)) => lost = Lost::Unreachable(error.to_string()),
+                Some(Ok(())) | None => break,
             }
+            let give_up = give_up.to_instant();
             sleep_until(give_up.min(backoff.next_attempt(give_up))).await;
         }
-        Err(Lost::Unreachable(reason))
+        Err(lost)
     }
 
     /// Renews the time to live. Watchers do not see this.
@@ -127,9 +162,10 @@ impl Lease {
     }
 
     async fn write(&mut self) -> Result<(), Error> {
-        let sent = Instant::now();
+        let sent = BootTime::now();
         let condition = Condition::Index(self.modified_index);
-        let write = Write { key: self.key.clone(), value: None, ttl: Some(self.ttl), condition };
+        let ttl = Some(self.ttl.max(self.minimum_left()));
+        let write = Write { key: self.key.clone(), value: None, ttl, condition };
         self.modified_index = self.client.write(write).await?.modified_index;
         self.renewed = sent;
         Ok(())
@@ -154,8 +190,17 @@ impl Lease {
         release(member, ttl, attempt).await
     }
 
-    /// Deletes the key, unless it belongs to another process.
+    /// Deletes the key, unless it belongs to another process. After [`Self::keep_at_least`], the key
+    /// expires at that time instead.
     pub(crate) async fn release(&self) -> Result<(), Error> {
+        let ttl = self.minimum_left();
+        if !ttl.is_zero() {
+            let mut rest = Self { ttl, ..self.clone() };
+            return match Box::pin(rest.renew()).await {
+                Err(Error::NotFound(_)) => Ok(()),
+                shortened => shortened,
+            };
+        }
         let deleted = match self.client.delete(&self.key).if_index(self.modified_index).await {
             Err(Error::CompareFailed(_)) => match self.find().await {
                 Ok(modified_index) => self.client.delete(&self.key).if_index(modified_index).await,

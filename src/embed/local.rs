@@ -121,6 +121,14 @@ pub(super) async fn delete(
     Ok(event.prev_node.unwrap_or(event.node))
 }
 
+/// Deletes an empty directory, or a value. Returns the deleted node.
+pub(super) async fn delete_dir(handle: &Handle, key: &str) -> Result<Node, Error> {
+    let event =
+        apply(handle, Command::Delete { key: Key::parse(key.as_bytes()), dir: true, recursive: false })
+            .await?;
+    Ok(event.prev_node.unwrap_or(event.node))
+}
+
 async fn apply(handle: &Handle, command: Command) -> Result<Event, Error> {
     let written = handle.write(command).await.map_err(|error| Error::from_member(&error, true))?;
     Ok(event(&written.event, handle.clock()))

@@ -11,6 +11,7 @@ mod awaited;
 mod backup;
 mod client;
 mod election;
+mod empty_dirs;
 mod error;
 mod follow;
 mod health;

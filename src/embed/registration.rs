@@ -4,6 +4,7 @@ use super::client::Client;
 use super::error::Error;
 use super::lease::Lease;
 use super::types::Node;
+use crate::boot_time::BootTime;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -61,13 +62,13 @@ impl Registration {
         if let State::Owner(lease) | State::Shared(lease) = &mut self.state {
             match lease.renew().await {
                 Err(Error::NotFound(_)) => {}
-                renewed => return renewed.map(|()| lease.next_renewal()),
+                renewed => return renewed.map(|()| lease.next_renewal().to_instant()),
             }
             match self.read().await? {
                 Some(node) if node.value == self.value => {
-                    let mut lease = self.lease(node, Instant::now());
+                    let mut lease = self.lease(node, BootTime::now());
                     let renewed = lease.renew().await;
-                    let next = lease.next_renewal();
+                    let next = lease.next_renewal().to_instant();
                     self.state = State::Shared(lease);
                     return renewed.map(|()| next);
                 }
@@ -75,10 +76,10 @@ impl Registration {
             }
         }
         self.state = State::Uncertain;
-        let sent = Instant::now();
+        let sent = BootTime::now();
         let node = self.client.set(&self.key, &self.value).ttl(self.ttl).await?;
         let lease = self.lease(node, sent);
-        let next = lease.next_renewal();
+        let next = lease.next_renewal().to_instant();
         (self.state, self.replaced) = (State::Owner(lease), other);
         Ok(next)
     }
@@ -89,7 +90,7 @@ impl Registration {
             && let Some(node) = self.read().await?
             && node.value == self.value
         {
-            self.state = State::Owner(self.lease(node, Instant::now()));
+            self.state = State::Owner(self.lease(node, BootTime::now()));
         }
         if let State::Owner(lease) = &self.state {
             lease.release().await?;
@@ -107,7 +108,7 @@ impl Registration {
         }
     }
 
-    fn lease(&self, node: Node, sent: Instant) -> Lease {
+    fn lease(&self, node: Node, sent: BootTime) -> Lease {
         Lease::new(self.client.clone(), node, self.ttl, sent)
     }
 

@@ -74,6 +74,13 @@ pub(super) async fn delete(
     Ok(response.prev_node.unwrap_or(response.node).into())
 }
 
+/// Deletes an empty directory, or a value. Returns the deleted node.
+pub(super) async fn delete_dir(client: &Client, key: &str) -> Result<Node, Error> {
+    let options = DeleteOptions { dir: true, ..DeleteOptions::default() };
+    let response = client.delete(key, &options).await.map_err(|error| Error::from_http(error, true))?;
+    Ok(response.prev_node.unwrap_or(response.node).into())
+}
+
 /// Starts a watch after this index. It ends after an error.
 pub(super) fn watch(
     client: &Client,

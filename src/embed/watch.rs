@@ -4,13 +4,14 @@ use super::client::{Client, Connection};
 use super::error::Error;
 use super::types::Event;
 use super::{local, remote};
+use crate::boot_time::BootTime;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 /// How long [`Client::next_change`] waits after an error, so that its caller does not spin.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -24,7 +25,7 @@ impl Client {
 
     /// Returns the first change of a key after an index; `None` after an error, or at the deadline.
     /// There is always a deadline, because a frozen member sends no events.
-    pub(crate) async fn next_change(&self, key: &str, after: u64, deadline: Instant) -> Option<Event> {
+    pub(crate) async fn next_change(&self, key: &str, after: u64, deadline: BootTime) -> Option<Event> {
         let change = async {
             if let Ok(mut events) = self.watch(key).exact().after(after).await
                 && let Some(Ok(event)) = events.next().await
@@ -34,7 +35,7 @@ impl Client {
             sleep(PAUSE).await;
             None
         };
-        timeout_at(deadline, change).await.ok().flatten()
+        deadline.limit(change).await.flatten()
     }
 }
 

@@ -39,7 +39,7 @@ const COMMANDS: &[Command] = &[
         usage: "v2 COMMAND",
         summary: "set, ls, announce and more, with the v2 API",
         describe: v2::manual::describe,
-        run: v2::run_only_v2,
+        run: |args| v2::run_only_v2(&args),
     },
     #[cfg(feature = "v3")]
     tool::<services::Args>("services", "show which instances are up, down or flapping"),
@@ -108,6 +108,9 @@ impl Command {
 
 /// Runs one command line, given without the program's name.
 pub fn run(mut args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = cli::job::supervisor::run_if_requested(&args) {
+        return code;
+    }
     let program = launchers::take_program(&mut args).or_else(launchers::named_tool);
     let first = args.first().map(|word| word.to_string_lossy().into_owned());
     match (program, first.as_deref().filter(|word| !word.starts_with('-'))) {
@@ -116,7 +119,6 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
         (Some(Program::Etcdctl), _) => etcdctl::run_as_edition(args),
         (Some(Program::Etcdutl), _) => utl::run(args),
         (None, None) => member::run(args, false, &head()),
-        (None, Some(cli::supervisor::NAME)) => v2::run_only_v2(args),
         (None, Some("help")) => run([&args[1..], &["--help".into()]].concat()),
         (None, Some(name)) => match COMMANDS.iter().find(|command| command.name() == name) {
             // The flags of a member have one dash.

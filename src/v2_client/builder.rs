@@ -62,6 +62,13 @@ impl fmt::Debug for ClientBuilder {
 }
 
 impl ClientBuilder {
+    /// Uses the TLS settings of a v3 client.
+    #[cfg(feature = "v3")]
+    pub(crate) fn tls(mut self, tls: crate::tls::ClientTls) -> Self {
+        self.settings.tls = tls;
+        self
+    }
+
     /// Limits the time until one endpoint starts to respond. `None` means no limit. Does not apply
     /// to watches.
     #[must_use]

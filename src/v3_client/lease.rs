@@ -2,11 +2,12 @@
 
 use super::call::Kind;
 use crate::backoff::Backoff;
+use crate::boot_time::BootTime;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use prost::Message;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 /// Upper bound of a TTL, because a greater one could overflow the clock. Members grant at most 285 years.
 const TTL_MAX: Duration = Duration::from_secs(1 << 34);
@@ -35,7 +36,7 @@ pub(crate) struct Lease {
     pub(crate) id: i64,
     pub(crate) ttl: Duration,
     /// When the latest successful request was sent. The lease lasts at least `ttl` from then.
-    sent: Instant,
+    sent: BootTime,
 }
 
 /// Why a lease was not renewed.
@@ -49,19 +50,19 @@ pub(crate) enum Lost<E> {
 }
 
 impl Lease {
-    pub(crate) fn new(id: i64, ttl: Duration, sent: Instant) -> Self {
+    pub(crate) fn new(id: i64, ttl: Duration, sent: BootTime) -> Self {
         Self { id, ttl: ttl.min(TTL_MAX), sent }
     }
 
     /// Like [`Self::new`], with the seconds of a response.
-    pub(crate) fn confirmed(id: i64, seconds: i64, sent: Instant) -> Self {
+    pub(crate) fn confirmed(id: i64, seconds: i64, sent: BootTime) -> Self {
         Self::new(id, Duration::from_secs(seconds.try_into().unwrap_or(0)), sent)
     }
 
     /// Rounds `ttl` up to whole seconds.
     pub(crate) async fn grant<C: Caller>(caller: &C, ttl: Duration) -> Result<Self, C::Error> {
         let ttl = ttl.as_nanos().div_ceil(1_000_000_000).try_into().unwrap_or(i64::MAX);
-        let (request, sent) = (pb::LeaseGrantRequest { ttl, id: 0 }, Instant::now());
+        let (request, sent) = (pb::LeaseGrantRequest { ttl, id: 0 }, BootTime::now());
         let granted: pb::LeaseGrantResponse =
             caller.call("/etcdserverpb.Lease/LeaseGrant", Kind::Write, &request).await?;
         Ok(Self::confirmed(granted.id, granted.ttl, sent))
@@ -69,7 +70,12 @@ impl Lease {
 
     /// Two renewals can fail before the lease ends.
     pub(crate) fn next_renewal(&self) -> Instant {
-        self.sent + self.ttl / 3
+        (self.sent + self.ttl / 3).to_instant()
+    }
+
+    /// The lease lasts at least until this time, unless somebody revokes it.
+    pub(crate) fn valid_until(&self) -> BootTime {
+        self.sent + self.ttl
     }
 
     /// Returns `None` if the lease has ended.
@@ -77,7 +83,7 @@ impl Lease {
         &mut self,
         caller: &C,
     ) -> Result<Option<pb::LeaseKeepAliveResponse>, C::Error> {
-        let (request, sent) = (pb::LeaseKeepAliveRequest { id: self.id }, Instant::now());
+        let (request, sent) = (pb::LeaseKeepAliveRequest { id: self.id }, BootTime::now());
         let renewed: pb::LeaseKeepAliveResponse =
             caller.call("/etcdserverpb.Lease/LeaseKeepAlive", Kind::Repeatable, &request).await?;
         if renewed.ttl <= 0 {
@@ -93,15 +99,16 @@ impl Lease {
         caller: &C,
         margin: Duration,
     ) -> Result<pb::LeaseKeepAliveResponse, Lost<C::Error>> {
-        let deadline = self.sent + self.ttl.saturating_sub(margin);
+        let deadline = self.valid_until() - margin;
         let (mut lost, mut backoff) = (Lost::Late, Backoff::SHORT);
-        while Instant::now() < deadline {
-            match timeout_at(deadline, self.renew(caller)).await {
-                Ok(Ok(renewed)) => return renewed.ok_or(Lost::Ended),
-                Ok(Err(error)) if C::may_retry(&error) => lost = Lost::Failed(error),
-                Ok(Err(error)) => return Err(Lost::Failed(error)),
-                Err(_) => break,
+        while !deadline.has_passed() {
+            match deadline.limit(Box::pin(self.renew(caller))).await {
+                Some(Ok(renewed)) => return renewed.ok_or(Lost::Ended),
+                Some(Err(error)) if C::may_retry(&error) => lost = Lost::Failed(error),
+                Some(Err(error)) => return Err(Lost::Failed(error)),
+                None => break,
             }
+            let deadline = deadline.to_instant();
             sleep_until(deadline.min(backoff.next_attempt(deadline))).await;
         }
         Err(lost)

@@ -25,7 +25,7 @@ pub(crate) struct Members {
     pub(super) settings: Settings,
     /// The endpoints of the user. They stay in `endpoints`.
     pub(super) given: Vec<Endpoint>,
-    pub(super) endpoints: Arc<Endpoints>,
+    pub(crate) endpoints: Arc<Endpoints>,
     /// Created for the first endpoint with TLS.
     tls: OnceLock<Result<TlsConnector, String>>,
     /// Locked while a call connects, so that the others share its connection.

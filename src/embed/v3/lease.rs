@@ -3,13 +3,14 @@
 use super::call::LEASE;
 use super::client::Client;
 use super::types::{Lease, LeaseId};
+use crate::boot_time::BootTime;
 use crate::embed::error::Error;
 use crate::embed::release::release;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v3_client::{self, Caller as _, Kind, Lost};
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 /// Time until a watch is opened again after an error.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
@@ -25,7 +26,7 @@ impl Client {
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
     pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
-        let renewed = v3_client::Lease::new(lease.0, Duration::ZERO, Instant::now()).renew(self).await?;
+        let renewed = v3_client::Lease::new(lease.0, Duration::ZERO, BootTime::now()).renew(self).await?;
         renewed.map(|renewed| seconds(renewed.ttl)).ok_or_else(|| Error::NotFound(LEASE.to_owned()))
     }
 
@@ -47,7 +48,7 @@ impl Client {
     /// # }
     /// ```
     pub async fn keep_alive(&self, lease: Lease) -> Error {
-        let mut lease = v3_client::Lease::new(lease.id.0, lease.ttl, Instant::now());
+        let mut lease = v3_client::Lease::new(lease.id.0, lease.ttl, BootTime::now());
         loop {
             match lease.renew_in_time(self, Duration::ZERO).await {
                 Ok(_) => sleep_until(lease.next_renewal()).await,

@@ -5,6 +5,7 @@ use super::queue::{IfTaken, Queue, QueueKey};
 use super::txn::Compare;
 use super::types::{KeyValue, Lease};
 use crate::backoff::Backoff;
+use crate::boot_time::BootTime;
 use crate::embed::election::Leadership;
 use crate::embed::error::Error;
 use crate::embed::keeper::Keeper;
@@ -14,7 +15,7 @@ use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long [`Client::try_lock`] waits for the cluster. An election takes much less.
 const TRY_TIME: Duration = Duration::from_secs(15);
@@ -173,7 +174,7 @@ impl Lock {
 }
 
 /// The key of the owner, and the time until which it certainly exists.
-type Elected = (QueueKey, watch::Receiver<Option<Instant>>);
+type Elected = (QueueKey, watch::Receiver<Option<BootTime>>);
 
 struct Candidate {
     queue: Queue,
@@ -192,10 +193,10 @@ impl Candidate {
             let (sender, mut valid_until) = watch::channel(Some(sent + lease.ttl));
             let mut renewals = Box::pin(renew(&self.queue.client, lease, sent, &sender));
             // The owner needs a third of the TTL to stop its work.
-            let deadline = |end: &Option<Instant>| end.map_or(sent, |end| end - lease.ttl / 3);
+            let deadline = |end: &Option<BootTime>| end.map_or(sent, |end| end - lease.ttl / 3);
             let turn = async {
                 let queued = self.queue.wait_for_turn(lease, &self.value, self.if_taken).await?;
-                _ = valid_until.wait_for(|end| Instant::now() < deadline(end)).await;
+                _ = valid_until.wait_for(|end| BootTime::now() < deadline(end)).await;
                 Ok(queued)
             };
             let turn = tokio::select! {
@@ -211,7 +212,7 @@ impl Candidate {
             let overdue = async {
                 loop {
                     let due = deadline(&valid_until.borrow_and_update());
-                    if timeout_at(due, valid_until.changed()).await.is_err() {
+                    if due.limit(valid_until.changed()).await.is_none() {
                         return;
                     }
                 }
@@ -226,10 +227,10 @@ impl Candidate {
     }
 
     /// Also returns when the request was sent.
-    async fn grant(&mut self) -> Result<(Lease, Instant), Error> {
+    async fn grant(&mut self) -> Result<(Lease, BootTime), Error> {
         let mut backoff = Backoff::SHORT;
         loop {
-            let sent = Instant::now();
+            let sent = BootTime::now();
             match self.queue.client.grant(self.ttl).await {
                 // The endpoints may be wrong.
                 Err(error @ Error::Unavailable(_))
@@ -248,21 +249,22 @@ impl Candidate {
 async fn renew(
     client: &Client,
     lease: Lease,
-    granted: Instant,
-    valid_until: &watch::Sender<Option<Instant>>,
+    granted: BootTime,
+    valid_until: &watch::Sender<Option<BootTime>>,
 ) -> Result<Infallible, Error> {
-    let (mut next, mut renewed, mut backoff) = (granted + lease.ttl / 3, granted, Backoff::SHORT);
+    let (mut renewed, mut backoff) = (granted, Backoff::SHORT);
     loop {
-        sleep_until(next).await;
-        let sent = Instant::now();
-        next = match client.renew(lease.id).await {
+        (renewed + lease.ttl / 3).reached().await;
+        let sent = BootTime::now();
+        match client.renew(lease.id).await {
             Ok(ttl) => {
                 valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
                 (renewed, backoff) = (sent, Backoff::SHORT);
-                sent + lease.ttl / 3
             }
-            Err(error) if error.is_transient() => backoff.next_attempt(renewed + lease.ttl * 2 / 3),
+            Err(error) if error.is_transient() => {
+                sleep_until(backoff.next_attempt((renewed + lease.ttl * 2 / 3).to_instant())).await;
+            }
             Err(error) => return Err(error),
-        };
+        }
     }
 }

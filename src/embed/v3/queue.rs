@@ -68,6 +68,14 @@ impl Queue {
         Ok(self.first_by_age(SortOrder::Ascend).await?.kvs.pop())
     }
 
+    /// Returns the v3 client that holds the lock, if it came before `key`. An etcd has separate keys for
+    /// each API, so it has no such client for a key of v2.
+    pub(in crate::embed) async fn holder_before(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+        let Some(holder) = self.owner().await?.filter(|kv| kv.lease.is_some()) else { return Ok(None) };
+        let own = self.client.range(key).await?.kvs.pop();
+        Ok(own.is_some_and(|own| holder.create_revision < own.create_revision).then_some(holder))
+    }
+
     fn first_by_age(&self, order: SortOrder) -> Range {
         let mut range = self.client.range(Keys::prefix(&self.prefix)).limit(1);
         range.request.sort_target = SortTarget::Create.into();

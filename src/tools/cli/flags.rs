@@ -54,6 +54,10 @@ impl Flag {
         Self { names: &["ttl"], kind: Kind::Seconds, help, default: "0" }
     }
 
+    pub(crate) const fn duration(names: &'static [&'static str], help: &'static str) -> Self {
+        Self { names, kind: Kind::Duration, help, default: "" }
+    }
+
     pub(crate) const fn list(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::List, help, default: "" }
     }
@@ -82,6 +86,8 @@ enum Value {
 pub(crate) struct Parsed {
     values: BTreeMap<&'static str, Value>,
     pub(crate) args: Vec<String>,
+    /// For each of `args`, its index in the parsed words.
+    pub(crate) positions: Vec<usize>,
     /// The number of arguments before `--`, if `--` was given.
     pub(crate) args_before_dashes: Option<usize>,
     /// Whether `-h` or `--help` was given.
@@ -169,21 +175,21 @@ pub(crate) fn parse_command(flags: &[Flag], args: &[String]) -> Result<Parsed, S
     parse(flags, args, true)
 }
 
-fn parse(flags: &[Flag], args: &[String], interspersed: bool) -> Result<Parsed, String> {
+fn parse(flags: &[Flag], words: &[String], interspersed: bool) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
+    let mut args = words.iter().enumerate();
+    while let Some((at, arg)) = args.next() {
         if arg == "--" {
-            parsed.args_before_dashes = Some(parsed.args.len());
-            parsed.args.extend(args.cloned());
+            parsed.args_before_dashes = Some(parsed.positions.len());
+            parsed.positions.extend(at + 1..words.len());
             break;
         }
         let body = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).unwrap_or("");
         if body.is_empty() {
             // An argument, or a single dash, which is an argument too.
-            parsed.args.push(arg.clone());
+            parsed.positions.push(at);
             if !interspersed {
-                parsed.args.extend(args.cloned());
+                parsed.positions.extend(at + 1..words.len());
                 break;
             }
             continue;
@@ -193,19 +199,20 @@ fn parse(flags: &[Flag], args: &[String], interspersed: bool) -> Result<Parsed, 
             let value = match (inline, flag.kind) {
                 (Some(value), _) => value,
                 (None, Kind::Bool) => "true",
-                (None, _) => args.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
+                (None, _) => args.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?.1,
             };
             parsed.set(flag, name, value)?;
         } else if matches!(name, "h" | "help") {
             parsed.help = true;
-        } else if !parsed.args.is_empty() {
-            parsed.args.push(arg.clone());
+        } else if !parsed.positions.is_empty() {
+            parsed.positions.push(at);
         } else if name.is_empty() || name.starts_with('-') {
             return Err(format!("bad flag syntax: {arg}"));
         } else {
             return Err(format!("flag provided but not defined: -{name}"));
         }
     }
+    parsed.args = parsed.positions.iter().map(|at| words[*at].clone()).collect();
     Ok(parsed)
 }
 

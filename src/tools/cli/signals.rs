@@ -11,7 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-const FORWARDED: [Signal; 6] =
+/// The signals that end a command while it runs no job.
+const ENDING: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 
 /// How long a process waits for the response to its write after a signal. An election takes less time.
@@ -36,13 +37,48 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// The signals that are forwarded to a job.
+pub(super) fn forwarded() -> impl Iterator<Item = Signal> {
+    ENDING.into_iter().chain([Signal::ALARM, Signal::WINCH])
+}
+
+/// Tests a signal mask from `/proc`.
+pub(super) fn is_in_mask(signal: Signal, mask: u64) -> bool {
+    mask & (1 << (signal.as_raw() - 1)) != 0
+}
+
+fn ignored_mask() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?.trim(), 16).ok()
+}
+
 pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
 impl Signals {
-    /// From now on, these signals do not end the process.
+    /// From now on, the usual signals do not end the process. Ignored ones stay ignored, as under `nohup`.
     pub(crate) fn new() -> io::Result<Self> {
-        let listen = |name: Signal| Ok((name, signal(SignalKind::from_raw(name.as_raw()))?));
-        FORWARDED.into_iter().map(listen).collect::<io::Result<_>>().map(Self)
+        Self::unless_ignored(ENDING.into_iter())
+    }
+
+    pub(super) fn unless_ignored(names: impl Iterator<Item = Signal>) -> io::Result<Self> {
+        let (mut signals, ignored) = (Self(Vec::new()), ignored_mask().unwrap_or(0));
+        signals.listen(names.filter(|name| !is_in_mask(*name, ignored)))?;
+        Ok(signals)
+    }
+
+    /// Listens for all signals that a job gets. This includes the ignored ones, because the job may
+    /// install its own handler. A child that starts later no longer inherits them as ignored.
+    pub(super) fn listen_for_job(&mut self) -> io::Result<()> {
+        self.listen(forwarded())
+    }
+
+    fn listen(&mut self, names: impl Iterator<Item = Signal>) -> io::Result<()> {
+        for name in names {
+            if self.0.iter().all(|(known, _)| *known != name) {
+                self.0.push((name, signal(SignalKind::from_raw(name.as_raw()))?));
+            }
+        }
+        Ok(())
     }
 
     /// Runs an attempt to get a key. A signal cancels `give_up`, and is returned too. The attempt then has a

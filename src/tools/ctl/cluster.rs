@@ -8,6 +8,7 @@ use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
 use crate::addressee::{Addressee, Way};
 use crate::tools::cli::failure::print_stderr;
+use crate::v2_client::{self, GetOptions};
 use crate::v3_client::{
     self, Call, Caller, Client, Credentials, Endpoint, Failure, Kind, PAUSE, Responses, RetryPolicy, Timeouts,
 };
@@ -65,6 +66,16 @@ impl Cluster {
     /// Whether a call can go to another member if one fails.
     pub(super) fn has_several_endpoints(&self) -> bool {
         self.client.members.has_several_endpoints()
+    }
+
+    /// Whether the v2 API shows a TTL for this key. Returns `false` after an error.
+    pub(super) async fn has_v2_ttl(&self, key: &str) -> bool {
+        let mut builder = v2_client::Client::builder().tls(self.settings.tls.clone());
+        if let Credentials::Password { name, password } = &self.settings.login {
+            builder = builder.credentials(name, password);
+        }
+        let Ok(v2) = builder.build(self.client.members.endpoints.urls().iter()) else { return false };
+        v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
     }
 
     /// How long a call of this method may take.

@@ -8,7 +8,6 @@ use super::printer::Printer;
 use super::settings::{self, Defaults, Settings};
 use crate::tools::cli::flags::Flag;
 use futures_util::future::LocalBoxFuture;
-use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
@@ -77,8 +76,6 @@ impl Command {
 pub(super) struct Context<'a> {
     pub(super) line: Line,
     pub(super) defaults: Defaults<'a>,
-    /// The arguments of the process that lead to this tool, such as `ctl`.
-    pub(super) entry: Vec<OsString>,
     pub(super) printer: Printer,
 }
 

@@ -9,7 +9,6 @@ use super::printer::Printer;
 use super::settings::{Defaults, GLOBAL_FLAGS, read_variables};
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::{Flag, Kind};
-use crate::tools::cli::supervisor;
 use std::ffi::OsString;
 
 const HELP: &[Flag] = &[Flag::bool(&["help", "h"], "")];
@@ -117,12 +116,6 @@ pub(super) fn offline_line(words: &[OsString]) -> Option<Vec<OsString>> {
 }
 
 pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result {
-    if let [name, parent, _dashes, command @ ..] = words.as_slice()
-        && name == supervisor::NAME
-    {
-        let args = [parent].into_iter().chain(command).map(|word| word.to_string_lossy().into_owned());
-        return Ok(supervisor::supervise(&args.collect::<Vec<_>>()).await?);
-    }
     let mut entry: Vec<OsString> = std::env::args_os().skip(1).collect();
     entry.truncate(entry.len().saturating_sub(words.len()));
     let found = Selection::new(&words);
@@ -152,7 +145,7 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
     if defaults.is_v2_tool {
         keep_one_meaning(&found.path, &line)?;
     }
-    run(&Context { printer: Printer::new(&line)?, line, defaults, entry }).await
+    run(&Context { printer: Printer::new(&line)?, line, defaults }).await
 }
 
 /// The v2 tool has passed a line on. It must not silently mean something else than its other lines.

@@ -55,8 +55,6 @@ pub(super) const LEASE_KEEP_ALIVE: Method = long("/etcdserverpb.Lease/LeaseKeepA
 pub(super) const LEASE_TIME_TO_LIVE: Method = long("/etcdserverpb.Lease/LeaseTimeToLive", Repeatable);
 pub(super) const LEASE_LEASES: Method = long("/etcdserverpb.Lease/LeaseLeases", Repeatable);
 
-pub(super) const LOCK: Method = long("/v3lockpb.Lock/Lock", Repeatable);
-
 pub(super) const CAMPAIGN: Method = long("/v3electionpb.Election/Campaign", Repeatable);
 pub(super) const OBSERVE: Method = long("/v3electionpb.Election/Observe", Stream);
 

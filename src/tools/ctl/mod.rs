@@ -28,7 +28,7 @@ pub(super) use dispatch::{Recognized, recognize};
 pub(crate) use help::command;
 
 /// Runs one command line, given without the program's name. `args` must be the last arguments of the
-/// process, because `lock` starts the program again with those before them.
+/// process, because the help takes the name of the tool from those before them.
 ///
 /// Reads the process's environment and writes to its stdout and stderr. This function is neither
 /// generic nor async, because the program would then compile the whole tool again.

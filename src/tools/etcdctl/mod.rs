@@ -6,6 +6,7 @@ mod choice;
 
 #[cfg(feature = "v3")]
 use super::cli::failure::print_stderr;
+use super::cli::job::supervisor;
 use super::v2::{connect, finish, run_v2};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -16,6 +17,9 @@ use std::process::ExitCode;
 /// generic nor async, because the program would then compile the whole tool again.
 #[inline(never)]
 pub fn run(args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = supervisor::run_if_requested(&args) {
+        return code;
+    }
     run_either(args, connect::DEFAULT_ENDPOINTS)
 }
 
@@ -49,11 +53,11 @@ fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
             choice::Api::V3 => return pass_on(args),
             choice::Api::V2Ignoring(flag) => note(&flag),
             choice::Api::V3UnlessFound(flag) => {
-                let Ok(()) = run_v2(args.clone(), env) else { return pass_on(args) };
+                let Ok(()) = run_v2(&args, env) else { return pass_on(args) };
                 note(&flag);
                 return ExitCode::SUCCESS;
             }
         }
     }
-    finish(run_v2(args, env))
+    finish(run_v2(&args, env))
 }

@@ -6,6 +6,7 @@ use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::{Flag, Parsed};
 use crate::v2_client::{Client, Response};
 use futures_util::future::LocalBoxFuture;
+use std::ffi::OsString;
 use std::io::Read as _;
 
 /// `--ttl`, which all writing commands accept.
@@ -24,6 +25,15 @@ pub(crate) enum Action {
     Group(&'static [Command]),
 }
 
+/// What a command does with further arguments.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Surplus {
+    /// It uses or refuses them itself.
+    Checked,
+    /// The arguments after this many are its job. They need not be UTF-8.
+    JobAfter(usize),
+}
+
 /// A command: its name, its help text, its flags and its action.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Command {
@@ -35,7 +45,7 @@ pub(crate) struct Command {
     pub(super) description: &'static str,
     pub(crate) flags: &'static [Flag],
     pub(crate) action: Action,
-    pub(super) is_hidden: bool,
+    pub(super) surplus: Surplus,
 }
 
 impl Command {
@@ -52,7 +62,7 @@ impl Command {
             description: "",
             flags: &[],
             action: Action::Run(run),
-            is_hidden: false,
+            surplus: Surplus::Checked,
         }
     }
 
@@ -62,12 +72,11 @@ impl Command {
         subcommands: &'static [Command],
     ) -> Self {
         let action = Action::Group(subcommands);
-        Self { name, summary, arguments: "", description: "", flags: &[], action, is_hidden: false }
+        Self { name, summary, arguments: "", description: "", flags: &[], action, surplus: Surplus::Checked }
     }
 
-    /// Does not list the command in the help text.
-    pub(super) const fn hidden(self) -> Self {
-        Self { is_hidden: true, ..self }
+    pub(super) const fn surplus(self, surplus: Surplus) -> Self {
+        Self { surplus, ..self }
     }
 
     pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {
@@ -84,6 +93,8 @@ pub(crate) struct Context<'a> {
     pub(super) globals: &'a Parsed,
     /// The command's own flags and arguments.
     pub(super) command: Parsed,
+    /// See [`Surplus::JobAfter`].
+    pub(super) job: Vec<OsString>,
     pub(super) env: Environment<'a>,
 }
 

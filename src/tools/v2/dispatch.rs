@@ -1,19 +1,21 @@
 //! Parses the command line, and runs its command.
 
-use super::command::{Action, Command, Context};
+use super::command::{Action, Command, Context, Surplus};
 use super::commands::COMMANDS;
 use super::connect::{Environment, all_spellings};
 use super::{help, manual};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
 use crate::tools::cli::flags::{Parsed, parse_command, parse_global};
+use std::ffi::OsString;
 
 /// The command runs all the same, because many machines set this variable for all programs.
 const IGNORED_VERSION: &str =
     "Note: ETCDCTL_API=3 has no effect. This command line uses the v2 API; 'quorate ctl' always uses v3";
 
 /// Parses and executes a command line.
-pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Failure> {
-    let globals = match parse_global(&all_spellings(), args) {
+pub(super) async fn run(line: &[OsString], env: Environment<'_>) -> Result<(), Failure> {
+    let args: Vec<String> = line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let globals = match parse_global(&all_spellings(), &args) {
         Ok(globals) => globals,
         Err(error) => {
             help::print(&format!("Incorrect Usage. {error}\n\n{}", help::app()))?;
@@ -37,10 +39,10 @@ pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Fai
         Some((name, rest)) if name == "completion" => manual::print_completion(rest),
         Some((name, rest)) => {
             let command = find(COMMANDS, name)?;
-            if env("ETCDCTL_API").as_deref() == Some("3") && !command.is_hidden {
+            if env("ETCDCTL_API").as_deref() == Some("3") {
                 print_stderr(IGNORED_VERSION);
             }
-            run_command("", command, &globals, rest, env).await
+            run_command("", command, &globals, rest, line, env).await
         }
     }
 }
@@ -50,28 +52,51 @@ fn find<'a>(commands: &'a [Command], name: &str) -> Result<&'a Command, Failure>
     commands.iter().find(|command| command.name == name).ok_or_else(unknown)
 }
 
-/// Runs a command of the group `parent`, which is empty or ends with a space.
+/// Runs a command of the group `parent`, which is empty or ends with a space. `args` are the last
+/// words of `line`.
 async fn run_command(
     parent: &str,
     command: &Command,
     globals: &Parsed,
     args: &[String],
+    line: &[OsString],
     env: Environment<'_>,
 ) -> Result<(), Failure> {
     match command.action {
         Action::Group(subcommands) => match (parse_global(command.flags, args), args.split_first()) {
             (Ok(group), Some((name, rest))) if !group.help => {
                 let (parent, subcommand) = (format!("{} ", command.name), find(subcommands, name)?);
-                Box::pin(run_command(&parent, subcommand, globals, rest, env)).await
+                Box::pin(run_command(&parent, subcommand, globals, rest, line, env)).await
             }
             (Err(error), _) => usage_error(parent, command, &error),
             _ => help::print(&help::command(parent, command)),
         },
         Action::Run(run) => match parse_command(command.flags, args) {
             Ok(parsed) if parsed.help => help::print(&help::command(parent, command)),
-            Ok(parsed) => run(&Context { globals, command: parsed, env }).await,
+            Ok(parsed) => {
+                let job = extract_job(command, &parsed, line, line.len() - args.len())?;
+                run(&Context { globals, command: parsed, job, env }).await
+            }
             Err(error) => usage_error(parent, command, &error),
         },
+    }
+}
+
+/// Returns the words of the job unchanged. Fails if another word is not UTF-8. `parsed` describes the words
+/// of `line` from `offset` on.
+fn extract_job(
+    command: &Command,
+    parsed: &Parsed,
+    line: &[OsString],
+    offset: usize,
+) -> Result<Vec<OsString>, Failure> {
+    let own = if let Surplus::JobAfter(own) = command.surplus { own } else { parsed.args.len() };
+    let job: Vec<usize> = parsed.positions.iter().skip(own).map(|at| offset + at).collect();
+    match line.iter().enumerate().find(|(at, word)| word.to_str().is_none() && !job.contains(at)) {
+        Some((_, word)) => {
+            Err(Failure::error(BAD_ARGS, format_args!("an argument is not valid UTF-8: {}", word.display())))
+        }
+        None => Ok(job.into_iter().map(|at| line[at].clone()).collect()),
     }
 }
 

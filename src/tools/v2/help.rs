@@ -68,8 +68,7 @@ pub(super) fn command(parent: &str, command: &Command) -> String {
 
 fn push_commands(text: &mut String, commands: &[Command], more: &[(&str, &str)]) {
     text.push_str("\nCOMMANDS:\n");
-    let shown = commands.iter().filter(|command| !command.is_hidden);
-    let rows = shown.map(|command| (command.name, command.summary)).chain(more.iter().copied());
+    let rows = commands.iter().map(|command| (command.name, command.summary)).chain(more.iter().copied());
     let rows: Vec<_> = rows.map(|(name, summary)| (name.to_owned(), summary.to_owned())).collect();
     push_columns(text, &rows);
 }
@@ -129,7 +128,7 @@ mod tests {
     #[test]
     fn every_command_is_listed_and_has_its_own_help() {
         let whole = app();
-        for cmd in COMMANDS.iter().filter(|command| !command.is_hidden) {
+        for cmd in COMMANDS {
             assert!(whole.contains(&format!("   {}", cmd.name)), "{}", cmd.name);
             let own = command("", cmd);
             assert!(own.starts_with(&format!("NAME:\n   etcdctl {} - ", cmd.name)), "{own}");

@@ -37,7 +37,7 @@ pub(crate) fn describe() -> clap::Command {
         .about("a command line client for the etcd v2 API")
         .disable_version_flag(true)
         .args(GLOBAL_FLAGS.iter().map(describe_flag))
-        .subcommands(COMMANDS.iter().filter(|command| !command.is_hidden).map(describe_command))
+        .subcommands(COMMANDS.iter().map(describe_command))
         .subcommand(clap::Command::new("completion").about("print completions for a shell").arg(shells))
         .subcommand(clap::Command::new("man").about("print the manual page"))
         .after_help(NOTES)

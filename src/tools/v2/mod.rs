@@ -23,7 +23,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 /// `quorate v2`, which passes nothing on.
-pub(super) fn run_only_v2(args: Vec<OsString>) -> ExitCode {
+pub(super) fn run_only_v2(args: &[OsString]) -> ExitCode {
     finish(run_v2(args, &|name| {
         if name == "ETCDCTL_API" { Some("2".to_owned()) } else { std::env::var(name).ok() }
     }))
@@ -36,14 +36,8 @@ pub(super) fn finish(outcome: Result<(), Failure>) -> ExitCode {
     ExitCode::from(failure.exit_code)
 }
 
-pub(super) fn run_v2(args: Vec<OsString>, env: connect::Environment<'_>) -> Result<(), Failure> {
+pub(super) fn run_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(BAD_ARGS, format_args!("cannot start: {error}")))?;
-    match args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
-        Ok(args) => runtime.block_on(dispatch::run(&args, env)),
-        Err(arg) => {
-            let text = format!("an argument is not valid UTF-8: {}", arg.display());
-            Err(Failure::error(BAD_ARGS, text))
-        }
-    }
+    runtime.block_on(dispatch::run(args, env))
 }

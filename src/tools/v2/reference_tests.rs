@@ -32,7 +32,7 @@ fn flag_table(flags: &[Flag]) -> String {
 }
 
 fn push_commands(blocks: &mut Vec<String>, parent: &str, commands: &[Command]) {
-    for command in commands.iter().filter(|command| !command.is_hidden) {
+    for command in commands {
         let name = format!("{parent}{}", command.name);
         if let Action::Group(subcommands) = command.action {
             push_commands(blocks, &format!("{name} "), subcommands);

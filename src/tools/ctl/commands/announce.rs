@@ -4,18 +4,16 @@ use super::watch;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::v3::etcdserverpb::request_op::Request;
-use crate::proto::v3::etcdserverpb::watch_create_request::FilterType;
 use crate::tools::cli::announcer::{self, Entry, Registry, Settings};
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::ctl::cluster::Limited;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, FAILED, Result};
-use crate::tools::ctl::methods::{LEASE_REVOKE, RANGE, Reply, TXN};
+use crate::tools::ctl::methods::{LEASE_REVOKE, RANGE, TXN};
 use crate::tools::ctl::settings::COMMAND_TIMEOUT;
 use crate::v3_client::{Caller as _, Registration};
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// With a short TTL, a member still gets this long to answer.
@@ -111,21 +109,7 @@ impl Entry for Leased<'_> {
     }
 
     async fn removed(&mut self) {
-        let request = pb::WatchCreateRequest {
-            key: self.registration.key.clone(),
-            start_revision: self.registration.seen.saturating_add(1),
-            filters: vec![FilterType::Noput.into()],
-            ..Default::default()
-        };
-        let deleted = Notify::new();
-        let receive = async |_: &Reply, _: &pb::WatchResponse| {
-            deleted.notify_one();
-            Ok(())
-        };
-        tokio::select! {
-            () = deleted.notified() => {}
-            _ = Box::pin(watch::follow(self.calls.cluster, request, None, receive)) => std::future::pending().await,
-        }
+        watch::deletion(self.calls.cluster, self.registration.key.clone(), self.registration.seen).await;
     }
 
     async fn release(&mut self) -> std::result::Result<(), String> {

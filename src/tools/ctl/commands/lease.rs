@@ -1,8 +1,9 @@
 //! `lease`, and the renewal of the leases of `lock` and `elect`.
 
+use crate::boot_time::BootTime;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl::cluster::Cluster;
+use crate::tools::ctl::cluster::{Cluster, Limited};
 use crate::tools::ctl::command::{Command, Context, MANY};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, Result};
 use crate::tools::ctl::methods::{self, LEASE_KEEP_ALIVE, Reply};
@@ -10,7 +11,7 @@ use crate::tools::ctl::printer::{Format, Printer};
 use crate::tools::ctl::{go, json};
 use crate::v3_client::{Call, Lease, Lost};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 pub(super) const COMMAND: Command = Command::group("lease", "Let keys expire", COMMANDS);
 
@@ -28,13 +29,15 @@ const COMMANDS: &[Command] = &[
     .flags(&[Flag::bool(&["once"], "Renew it only once")]),
 ];
 
-/// Waits until a renewal is due, and tries it until `margin` before the lease may end. Returns `None` if the
-/// lease is lost.
-pub(super) async fn renew_when_due(lease: &mut Lease, cluster: &Cluster, margin: Duration) -> Option<Reply> {
+/// Limits each attempt to renew a lease, so that there is time for another member if one is frozen.
+pub(super) fn renewal_calls(cluster: &Cluster, ttl: Duration) -> Limited<'_> {
+    cluster.limited(if cluster.has_several_endpoints() { ttl / 4 } else { ttl })
+}
+
+/// Waits until a renewal is due, and tries it until the lease may end. Returns `None` if the lease is lost.
+pub(super) async fn renew_when_due(lease: &mut Lease, cluster: &Cluster) -> Option<Reply> {
     sleep_until(lease.next_renewal()).await;
-    // If this member is frozen, there is time for another one.
-    let limit = if cluster.has_several_endpoints() { lease.ttl / 4 } else { lease.ttl };
-    match lease.renew_in_time(&cluster.limited(limit), margin).await {
+    match lease.renew_in_time(&renewal_calls(cluster, lease.ttl), Duration::ZERO).await {
         Ok(response) => Some(Reply::new(LEASE_KEEP_ALIVE, &response)),
         Err(Lost::Ended) => None,
         Err(Lost::Failed(_) | Lost::Late) => {
@@ -146,7 +149,7 @@ async fn list(context: &Context<'_>) -> Result {
 async fn keep_alive(context: &Context<'_>) -> Result {
     let (id, cluster) = (id(context)?, context.lasting_cluster().await?);
     let mut printer = context.printer();
-    let (is_once, started) = (context.line.flags.bool("once"), Instant::now());
+    let (is_once, started) = (context.line.flags.bool("once"), BootTime::now());
     let renewal = Call::new(LEASE_KEEP_ALIVE.path, LEASE_KEEP_ALIVE.kind, &pb::LeaseKeepAliveRequest { id });
     let first = cluster.call_within(renewal, cluster.limit(methods::LEASE_GRANT)).await;
     let first = first.map_err(|error| error.with_code(BAD_CONNECTION))?;
@@ -163,7 +166,7 @@ async fn keep_alive(context: &Context<'_>) -> Result {
         if is_once {
             return Ok(());
         }
-        renewed = renew_when_due(&mut lease, &cluster, Duration::ZERO).await;
+        renewed = renew_when_due(&mut lease, &cluster).await;
     }
     if is_once {
         return Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found"));

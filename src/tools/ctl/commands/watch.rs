@@ -156,6 +156,25 @@ pub(super) async fn follow(
     }
 }
 
+/// Returns when a key is deleted after the revision `seen`. Waits forever if the watch fails.
+pub(super) async fn deletion(cluster: &Cluster, key: Bytes, seen: i64) {
+    let request = pb::WatchCreateRequest {
+        key,
+        start_revision: seen.saturating_add(1),
+        filters: vec![pb::watch_create_request::FilterType::Noput.into()],
+        ..Default::default()
+    };
+    let deleted = tokio::sync::Notify::new();
+    let receive = async |_: &Reply, _: &pb::WatchResponse| {
+        deleted.notify_one();
+        Ok(())
+    };
+    tokio::select! {
+        () = deleted.notified() => {}
+        _ = Box::pin(follow(cluster, request, None, receive)) => std::future::pending().await,
+    }
+}
+
 fn variable(name: &str) -> Bytes {
     std::env::var_os(format!("ETCDCTL_WATCH_{name}")).unwrap_or_default().into_vec().into()
 }

@@ -39,7 +39,6 @@ pub(crate) const COMMANDS: &[Command] = &[
     announce::COMMAND,
     lock::mutex::COMMAND,
     lock::elect::COMMAND,
-    lock::SUPERVISE,
     member::COMMAND,
     top::COMMAND,
     upgrade::COMMAND,

@@ -4,9 +4,12 @@ use super::hold::{hold, release, warn_of_rival};
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use crate::embed::{Client, Error, Lease};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR};
+use crate::tools::cli::job::options::WAIT_BACKGROUND;
+use crate::tools::cli::job::{Waiting, holder_name};
 use crate::tools::cli::signals::{Signals, interrupted};
-use crate::tools::v2::command::{Command, Context};
+use crate::tools::v2::command::{Command, Context, Surplus};
 use crate::v2_client::{Node, Response};
+use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
@@ -24,10 +27,11 @@ pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
      With a command, runs it while this process is the leader, like \"lock\".\n\n   \
      Needs Quorate or etcd 2.3 and later.",
 )
-.flags(&[TTL]);
+.flags(&[TTL, WAIT_BACKGROUND])
+.surplus(Surplus::JobAfter(2));
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
-    let [key, value, command @ ..] = context.command.args.as_slice() else {
+    let [key, value, ..] = context.command.args.as_slice() else {
         return Err(Failure::error(BAD_ARGS, "key and value required"));
     };
     let mut signals = Signals::new()?;
@@ -42,7 +46,12 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         error => Err(error),
     };
     let give_up = CancellationToken::new();
-    let elected = match signals.attempt(client.elect(key, value, ttl, retry, &give_up), &give_up).await {
+    let waiting = Waiting::new(key, &context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
+    let attempt = tokio::select! {
+        attempt = signals.attempt(Box::pin(client.elect(key, value, ttl, retry, &give_up)), &give_up) => attempt,
+        never = Box::pin(name_leader(&client, key, value, &waiting)) => match never {},
+    };
+    let elected = match attempt {
         Ok(elected) => elected.map_err(|error| Failure::error(SERVER_ERROR, error))?,
         Err((signal, elected)) => {
             if let Some(Ok(Some(lease))) = elected {
@@ -52,10 +61,28 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         }
     };
     let lease = elected.expect("only a signal ends the campaign");
-    if command.is_empty() {
-        context.print(&creation(&lease, value, ttl))?;
+    let print = |lease: &Lease| context.print(&creation(lease, value, ttl));
+    Box::pin(hold(context, lease, &mut signals, print, warn_of_rival(&client, key))).await
+}
+
+/// Tells a waiting candidate who leads, or who holds a lock with this name.
+async fn name_leader(client: &Client, key: &str, own_value: &str, waiting: &Waiting) -> Infallible {
+    waiting.next_check().reached().await;
+    let nodes = match client.get(key).await {
+        Err(Error::IsDirectory(_)) => client.list(key).recursive().await.map(|listing| listing.nodes),
+        found => found.map(|node| vec![node]),
+    };
+    // After a slow response, the key may be that of this process.
+    let others = nodes.into_iter().flatten().filter(|node| !node.dir && node.value != own_value);
+    if let Some(node) = others.min_by_key(|node| node.created_index) {
+        let holder = match node.ttl {
+            Some(_) => holder_name(node.key, node.value),
+            None => format!("{}, which has no TTL", holder_name(node.key, "")),
+        };
+        // An election has no deadline.
+        _ = waiting.blocked_by(&holder);
     }
-    hold(lease, command, &mut signals, warn_of_rival(&client, key)).await
+    std::future::pending().await
 }
 
 /// Describes the new key as `mk` would.

@@ -1,36 +1,64 @@
 //! Runs a command while this process owns a key.
 
+use crate::boot_time::BootTime;
 use crate::embed::{Client, Lease, Lost};
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_stderr};
-use crate::tools::cli::held_command::HeldCommand;
+use crate::tools::cli::job::{self, HeldLock, Job, Outcome, RENEWALS_PER_TTL, options};
 use crate::tools::cli::signals::Signals;
+use crate::tools::v2::command::Context;
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::ffi::OsString;
+use std::time::Duration;
 
-/// Time between SIGTERM and SIGKILL if the key is gone.
-const GRACE: Duration = Duration::from_secs(1);
-/// Time between SIGKILL and the earliest expiry of the key.
-const KILL_MARGIN: Duration = Duration::from_millis(200);
+impl HeldLock for Lease {
+    fn key(&self) -> OsString {
+        Lease::key(self).into()
+    }
 
-/// Runs the command until it ends or the lease is lost. Without a command, waits for a signal. Then deletes
-/// the key. Meanwhile, `rival` runs; see [`warn_of_rival`].
+    fn fencing_token(&self) -> u64 {
+        self.created_index()
+    }
+
+    fn ttl(&self) -> Duration {
+        Lease::ttl(self)
+    }
+
+    fn valid_until(&self) -> BootTime {
+        Lease::valid_until(self)
+    }
+
+    async fn renew_when_due(&mut self) -> Result<(), Lost> {
+        Lease::renew_when_due(self).await
+    }
+}
+
+/// Runs the job until it ends or the lease is lost. Without a job, calls `print` and waits for a signal.
+/// Then releases the key. Meanwhile, `rival` runs; see [`warn_of_rival`].
 pub(super) async fn hold(
+    context: &Context<'_>,
     mut lease: Lease,
-    command: &[String],
     signals: &mut Signals,
+    print: impl FnOnce(&Lease) -> Result<(), Failure>,
     rival: impl Future<Output = Infallible>,
 ) -> Result<(), Failure> {
-    let held = async {
-        if command.is_empty() {
-            tokio::select! {
-                lost = lease.keep() => Err(Failure::error(SERVER_ERROR, describe(&lease, &lost))),
-                _ = signals.recv() => Ok(()),
-            }
-        } else {
-            run(&mut lease, command, signals).await
+    let key = printable(lease.key()).into_owned();
+    let failure = |lost: Lost| Failure::error(SERVER_ERROR, format_args!("{key} was lost: {lost}"));
+    lease.set_renewals_per_ttl(RENEWALS_PER_TTL);
+    let held = Box::pin(async {
+        if let Some(time) = options::at_least(&context.command) {
+            lease.keep_at_least(time).await.map_err(failure)?;
         }
-    };
+        let Some(job) = Job::new(context.job.clone(), &context.command) else {
+            print(&lease)?;
+            return job::keep_until_signal(&mut lease, signals).await.map_err(failure);
+        };
+        match job.run(&mut lease, signals).await? {
+            Outcome::Exited(0) => Ok(()),
+            Outcome::Exited(code) => Err(Failure::silent(code)),
+            Outcome::Lost => Err(Failure::silent(SERVER_ERROR)),
+        }
+    });
     let outcome = tokio::select! {
         outcome = held => outcome,
         never = Box::pin(rival) => match never {},
@@ -46,38 +74,9 @@ pub(super) async fn warn_of_rival(client: &Client, name: &str) -> Infallible {
         .await
 }
 
-async fn run(lease: &mut Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {
-    let mut running = HeldCommand::spawn(&[], command, lease.key(), lease.created_index())?;
-    let lost = {
-        let keep = lease.keep();
-        tokio::pin!(keep);
-        loop {
-            tokio::select! {
-                code = running.wait() => {
-                    let code = code?;
-                    return if code == 0 { Ok(()) } else { Err(Failure::silent(code)) };
-                }
-                signal = signals.recv() => running.forward(signal),
-                lost = &mut keep => break lost,
-            }
-        }
-    };
-    print_stderr(format_args!("{}; stopping the command", describe(lease, &lost)));
-    let deadline = match lost {
-        Lost::Gone => Instant::now() + GRACE,
-        Lost::Unreachable(_) => (lease.valid_until() - KILL_MARGIN).into(),
-    };
-    running.stop(deadline).await;
-    Err(Failure::silent(SERVER_ERROR))
-}
-
-fn describe(lease: &Lease, lost: &Lost) -> String {
-    printable(&format!("{} was lost: {lost}", lease.key())).into_owned()
-}
-
 /// Deletes the key, unless another process owns it.
 pub(super) async fn release(lease: &Lease) {
     if let Err(error) = lease.release().await {
-        print_stderr(printable(&format!("{} cannot be deleted, and expires soon: {error}", lease.key())));
+        job::report_failed_release(lease.key(), &error.to_string());
     }
 }

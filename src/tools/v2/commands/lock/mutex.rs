@@ -1,98 +1,87 @@
 //! `lock`: runs a command while holding a lock.
 //!
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
+//! Directories and keys without a TTL belong to no process, so they do not count.
 
 use super::hold::{hold, release, warn_of_rival};
-use super::retry::{KEY_NOT_FOUND, RETRY, TTL, connect, retry, ttl};
+use super::retry::{KEY_NOT_FOUND, NOT_A_DIRECTORY, RETRY, TTL, connect, retry, ttl};
 use crate::backoff::Backoff;
+use crate::boot_time::BootTime;
 use crate::embed::{self, Lease};
 use crate::store::is_clean_path;
-use crate::text::printable;
+use crate::text::{printable, quoted};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
-use crate::tools::cli::flags::{Flag, Kind};
+use crate::tools::cli::job::options::{AT_LEAST, AT_LEAST_MARKER, BUSY_EXIT_CODE, WAIT, WAIT_BACKGROUND};
+use crate::tools::cli::job::{Waiting, holder_name, own_name};
 use crate::tools::cli::signals::{SIGNALED, Signals, interrupted};
 use crate::tools::cli::terminal;
-use crate::tools::v2::command::{Command, Context};
-use crate::v2_client::{Client, DeleteOptions, Error, GetOptions, Response};
+use crate::tools::v2::command::{Command, Context, Surplus};
+use crate::v2_client::{Client, Error, GetOptions, Node, Response};
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+
+/// Time between two reads of a holder that v2 cannot watch.
+const POLL: Duration = Duration::from_millis(500);
 
 pub(in crate::tools::v2::commands) const COMMAND: Command =
     Command::new("lock", "run a command while holding a lock", "<key> [-- <command> [args...]]", |context| {
         Box::pin(run(context))
     })
     .description(
-        "Waiting processes get the lock in the order of their arrival. Each has a key\n   \
-         in the directory <key>. The lock is held until the command and all processes\n   \
-         that it has started have ended. The exit code is that of the command. If the\n   \
-         lock cannot be refreshed, they get SIGTERM, and SIGKILL before others get the\n   \
-         lock. If its key is deleted, they get SIGTERM, and SIGKILL a second later.\n   \
+        "Waiting processes get the lock in order of arrival. Each has a key in the\n   \
+         directory <key>. The lock is held until the command and all its background\n   \
+         processes have exited. The tool exits with the command's exit code. If the\n   \
+         lock cannot be refreshed, the processes get SIGTERM, and SIGKILL before it\n   \
+         expires. If its key is deleted, they get SIGTERM, and SIGKILL a second later.\n   \
          Without a command, the lock is held until CTRL+C.\n\n   \
          The command finds the name of its key in ETCD_LOCK_KEY, and a fencing token\n   \
          in ETCD_LOCK_REV: a number that is higher for each owner.\n\n   \
          Needs Quorate or etcd 2.3 and later.",
     )
-    .flags(&[
-        TTL,
-        Flag {
-            names: &["wait"],
-            kind: Kind::Duration,
-            help: "fail if the lock is not free after this time, such as 5s",
-            default: "",
-        },
-    ]);
+    .flags(&[TTL, WAIT, BUSY_EXIT_CODE, AT_LEAST, WAIT_BACKGROUND])
+    .surplus(Surplus::JobAfter(1));
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
-    let (dir, command) =
-        context.command.args.split_first().ok_or_else(|| Failure::error(BAD_ARGS, "key required"))?;
+    let dir = context.key()?;
     let mut signals = Signals::new()?;
     let client = connect(context).await?;
-    let deadline = context.command.duration("wait").map(|wait| Instant::now() + wait);
+    let waiting = Waiting::new(dir, &context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
     let give_up = CancellationToken::new();
-    let queue = Queue { client: client.clone(), dir, ttl: ttl(context)?, deadline, give_up: &give_up };
-    let mut own = None;
-    let acquired = signals.attempt(queue.wait_for_lock(&mut own), &give_up).await;
-    let acquired = acquired.unwrap_or_else(|(signal, _)| Err(interrupted(signal)));
-    let outcome = match (acquired, own) {
-        (Ok(()), Some(lease)) => {
-            if command.is_empty() {
-                writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?;
-            }
-            let rival = async {
-                // With a clean path, v3 clients wait in the same directory.
-                if is_clean_path(dir.as_bytes()) {
-                    return std::future::pending().await;
-                }
-                warn_of_rival(&queue.library(), dir).await
-            };
-            hold(lease, command, &mut signals, rival).await
-        }
-        (acquired, Some(lease)) => {
-            release(&lease).await;
-            acquired
-        }
-        (acquired, None) => acquired,
-    };
-    remove_empty_directory(&client, dir).await;
-    outcome
-}
+    let (library, ttl) = (embed::Client::over_http(client.clone()), Duration::from_secs(ttl(context)?));
+    let queue = Queue { client, library: library.clone(), dir, ttl, waiting, give_up: &give_up };
 
-/// Reads the key first, because a v2 delete with `dir=true` also deletes a value.
-async fn remove_empty_directory(client: &Client, dir: &str) {
-    let found = client.get(dir, &GetOptions { quorum: Some(true), ..GetOptions::default() }).await;
-    if found.is_ok_and(|found| found.node.dir && found.node.nodes.is_empty()) {
-        // Fails if another process has begun to wait.
-        let _ = client.delete(dir, &DeleteOptions { dir: true, ..DeleteOptions::default() }).await;
-    }
+    let mut own = None;
+    let acquired = signals.attempt(Box::pin(queue.wait_for_lock(&mut own)), &give_up).await;
+    let acquired = acquired.unwrap_or_else(|(signal, _)| Err(interrupted(signal)));
+    let Some(lease) = own else { return acquired };
+    let own_index = lease.created_index();
+    let outcome = if acquired.is_ok() {
+        let print = |lease: &Lease| Ok(writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?);
+        let rival = async {
+            // With a clean path, v3 clients wait in the same directory.
+            if is_clean_path(dir.as_bytes()) {
+                return std::future::pending().await;
+            }
+            warn_of_rival(&library, dir).await
+        };
+        Box::pin(hold(context, lease, &mut signals, print, rival)).await
+    } else {
+        release(&lease).await;
+        acquired
+    };
+
+    // If this fails, an empty directory remains, which blocks nobody.
+    _ = Box::pin(library.remove_lock_dir(dir, own_index)).await;
+    outcome
 }
 
 struct Queue<'a> {
     client: Client,
+    library: embed::Client,
     dir: &'a str,
-    ttl: u64,
-    /// When to give up.
-    deadline: Option<Instant>,
+    ttl: Duration,
+    waiting: Waiting,
     /// Cancelled after a signal.
     give_up: &'a CancellationToken,
 }
@@ -103,11 +92,11 @@ impl Queue<'_> {
     async fn wait_for_lock(&self, own: &mut Option<Lease>) -> Result<(), Failure> {
         loop {
             let lease = own.insert(self.enter().await?);
-            let created_index = lease.created_index();
+            let (key, created_index) = (lease.key().to_owned(), lease.created_index());
             let has_lock = tokio::select! {
                 biased;
                 () = self.give_up.cancelled() => return Ok(()),
-                turn = self.wait_for_turn(created_index) => turn?,
+                turn = self.wait_for_turn(&key, created_index) => turn?,
                 _ = lease.keep() => false,
             };
             if has_lock && lease.confirm().await.is_ok() {
@@ -124,61 +113,86 @@ impl Queue<'_> {
     /// Creates a key at the end of the queue. If the response is lost, another one is created. The first key
     /// then delays the queue until it expires.
     async fn enter(&self) -> Result<Lease, Failure> {
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let owner = format!("{host}:{}", std::process::id());
         let mut backoff = RETRY;
         loop {
-            let sent = Instant::now();
-            match self.client.create_in_order(self.dir, &owner, Some(self.ttl)).await {
+            let sent = BootTime::now();
+            match self.client.create_in_order(self.dir, &own_name(), Some(self.ttl.as_secs())).await {
                 Ok(Response { node, .. }) => {
-                    let ttl = Duration::from_secs(self.ttl);
-                    return Ok(Lease::new(self.library(), node.into(), ttl, sent.into()));
+                    return Ok(Lease::new(self.library.clone(), node.into(), self.ttl, sent));
                 }
-                Err(error) => self.retry(error, &mut backoff).await?,
+                Err(error) if error.api_code() == Some(NOT_A_DIRECTORY) => {
+                    let Failure { exit_code, stderr } = error.into();
+                    let advice = "A v2 lock is a directory, so it cannot share its name with a value. On all machines, use";
+                    let name = quoted(printable(self.dir).as_ref());
+                    return Err(Failure::plain(
+                        exit_code,
+                        format_args!("{stderr}{advice}: quorate ctl lock {name} -- COMMAND"),
+                    ));
+                }
+                Err(error) => self.retry(error, self.waiting.deadline, &mut backoff).await?,
             }
         }
     }
 
-    /// Waits until no key in the directory is older. Returns `false` if the own key does not exist any more.
-    async fn wait_for_turn(&self, created_index: u64) -> Result<bool, Failure> {
-        let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
-        let mut backoff = RETRY;
+    /// Waits until no other process is ahead. Returns `false` if the own key does not exist any more.
+    async fn wait_for_turn(&self, key: &str, created_index: u64) -> Result<bool, Failure> {
+        let path = key.rsplit_once('/').map_or("", |(path, _)| path);
+        let (mut backoff, mut flat_holder) = (RETRY, None);
         loop {
-            let listing = match self.client.get(self.dir, &options).await {
-                Ok(listing) => listing,
-                Err(Error::Api(error)) if error.code == KEY_NOT_FOUND => return Ok(false),
+            let (keys, index) = match self.read_keys().await {
+                Ok(read) => read,
                 Err(error) => {
-                    self.retry(error, &mut backoff).await?;
+                    // Others may have skipped the job because of this key, so one error must not end the attempt.
+                    self.retry(error, self.waiting.deadline + self.ttl / 2, &mut backoff).await?;
                     continue;
                 }
             };
-            let keys = &listing.node.nodes;
-            if !keys.iter().any(|key| key.created_index == created_index) {
+            let Some(place) = keys.iter().position(|key| key.created_index == created_index) else {
                 return Ok(false);
+            };
+
+            if place > 0 {
+                self.waiting
+                    .blocked_by(&holder_name(&keys[0].key, keys[0].value.as_deref().unwrap_or_default()))?;
+                // The connection may be broken, so the state is checked again after some time.
+                let until = self.waiting.next_check().min(BootTime::now() + self.ttl);
+                // Only the next process in the queue wakes up when a key is deleted.
+                self.library.next_change(&keys[place - 1].key, index, until).await;
+                continue;
             }
-            // Only the next process in the queue wakes up when a key is deleted.
-            let older = keys.iter().filter(|key| key.created_index < created_index);
-            let Some(previous) = older.max_by_key(|key| key.created_index) else { return Ok(true) };
-            if self.is_too_late() {
-                return Err(Failure::error(BAD_ARGS, format_args!("{} is locked", printable(self.dir))));
-            }
-            // The connection may be broken, so the state is checked again after some time.
-            let check_again = Instant::now() + Duration::from_secs(self.ttl);
-            let until = self.deadline.map_or(check_again, |deadline| deadline.min(check_again));
-            self.library().next_change(&previous.key, listing.etcd_index, until.into()).await;
+
+            self.library.find_flat_holder(path, key, self.ttl / 3, &mut flat_holder).await;
+            let Some((key, value)) = &flat_holder else { return Ok(true) };
+            self.waiting.blocked_by(&holder_name(key, value))?;
+            tokio::time::sleep(POLL).await;
         }
     }
 
-    fn library(&self) -> embed::Client {
-        embed::Client::over_http(self.client.clone())
+    /// Returns the keys with a TTL, in the order of the queue, and the index of the read. As in v3,
+    /// the keys of locks in subdirectories count too.
+    async fn read_keys(&self) -> Result<(Vec<Node>, u64), Error> {
+        let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
+        let (mut dirs, mut keys, mut index) = (vec![self.dir.to_owned()], Vec::new(), u64::MAX);
+        while let Some(dir) = dirs.pop() {
+            let listing = match self.client.get(&dir, &options).await {
+                Err(error) if error.api_code() == Some(KEY_NOT_FOUND) => continue,
+                listing => listing?,
+            };
+            index = index.min(listing.etcd_index);
+            for node in listing.node.nodes {
+                if node.dir {
+                    dirs.push(node.key);
+                } else if node.expiration.is_some() {
+                    keys.push(node);
+                }
+            }
+        }
+        keys.sort_by_key(|key| (key.key.rsplit('/').next() != Some(AT_LEAST_MARKER), key.created_index));
+        Ok((keys, index))
     }
 
-    fn is_too_late(&self) -> bool {
-        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
-    }
-
-    async fn retry(&self, error: Error, backoff: &mut Backoff) -> Result<(), Failure> {
-        if self.is_too_late() {
+    async fn retry(&self, error: Error, deadline: BootTime, backoff: &mut Backoff) -> Result<(), Failure> {
+        if deadline.has_passed() {
             return Err(error.into());
         }
         let paused = self.give_up.run_until_cancelled(retry(self.dir, error, backoff)).await;

@@ -19,6 +19,7 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Durat
 
 /// Error codes of the keys API.
 pub(super) const KEY_NOT_FOUND: u16 = 100;
+pub(super) const NOT_A_DIRECTORY: u16 = 104;
 /// Codes from here on are errors of the server, which may be temporary.
 const SERVER_ERRORS: u16 = 300;
 

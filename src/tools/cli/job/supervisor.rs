@@ -1,0 +1,229 @@
+//! The process between the tool and its command.
+//!
+//! It adopts all orphans of the job, and exits with the command's exit code when they have ended. It
+//! enforces the lock's deadlines, so it must never block: it has its own session, where Ctrl-Z does not
+//! reach it, and prints from another thread.
+
+use super::channel::{Deadlines, Order, ToTool};
+use crate::boot_time::BootTime;
+use crate::text::printable;
+use crate::tools::cli::descendants::{self, Process};
+use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
+use crate::tools::cli::signals::{SIGNALED, Signals, forwarded};
+use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+use tokio::signal::unix::{self, SignalKind};
+
+/// The first argument of a supervisor. The command follows.
+pub(super) const NAME: &str = "supervise";
+
+/// Exit codes of shells for commands that cannot be started.
+const NOT_FOUND: u8 = 127;
+const NOT_EXECUTABLE: u8 = 126;
+
+/// After this time without the command, the user learns why the lock is still held.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
+const NAMED_PROCESSES_MAX: usize = 10;
+
+/// Runs the supervisor if these arguments of the process ask for it.
+pub(crate) fn run_if_requested(args: &[OsString]) -> Option<ExitCode> {
+    let (program, args) = match args {
+        [name, program, args @ ..] if name == NAME => (program, args),
+        _ => return None,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let code = runtime.and_then(|runtime| runtime.block_on(supervise(program, args)));
+    Some(ExitCode::from(code.unwrap_or_else(|error| {
+        print_stderr(format_args!("Error:  cannot run {}: {error}", program.display()));
+        if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
+    })))
+}
+
+async fn supervise(program: &OsString, args: &[OsString]) -> io::Result<u8> {
+    let (mut tool, stdin) = ToTool::open()?;
+    let Some(Order::Start { deadlines, wait_background }) = tool.receive().await else { return Ok(BAD_ARGS) };
+    if deadlines.terminate.has_passed() {
+        tool.report_stop();
+        return Ok(BAD_ARGS);
+    }
+
+    crate::system::adopt_orphans()?;
+    let group = Process::read(process::getpid()).map(|own| own.group);
+    let child_ended = unix::signal(SignalKind::child())?;
+    let mut signals = Signals::unless_ignored(forwarded())?;
+    let command =
+        spawn_and_detach(Command::new(program).args(args).stdin(stdin), group.and_then(Pid::from_raw))?;
+    // The command has inherited the ignored signals. From here on, an error must not end the supervision.
+    _ = signals.listen_for_job();
+
+    let mut job = Processes { command, group, status: None, unterminated: Vec::new() };
+    let events = Events { tool, signals, child_ended };
+    events.follow(&mut job, deadlines, wait_background).await;
+    Ok(job.status.map_or(BAD_ARGS, exit_code))
+}
+
+/// Starts the command in the tool's process group, and moves this process to a new session. `group` is
+/// `None` if its leader is outside the PID namespace.
+fn spawn_and_detach(command: &mut Command, group: Option<Pid>) -> io::Result<Pid> {
+    // The command may run for a while before `spawn` returns, so this process leaves the group first.
+    if let Some(group) = group {
+        process::setpgid(None, None)?;
+        command.process_group(group.as_raw_pid());
+    }
+    let child = command.spawn();
+    // The leader of a group cannot start a session.
+    if group.is_some() {
+        _ = process::setpgid(None, group);
+    }
+    _ = process::setsid();
+    Ok(Pid::from_child(&child?))
+}
+
+struct Events {
+    tool: ToTool,
+    signals: Signals,
+    child_ended: unix::Signal,
+}
+
+impl Events {
+    /// Returns when the lock can be released.
+    async fn follow(mut self, job: &mut Processes, mut deadlines: Deadlines, wait_background: Duration) {
+        let mut command_ended = BootTime::NEVER;
+        let mut own_signals = BTreeSet::new();
+        let (mut is_lost, mut has_named) = (false, false);
+        loop {
+            tokio::select! {
+                biased;
+                _ = self.child_ended.recv() => {
+                    if !job.reap() {
+                        return;
+                    }
+                    if job.status.is_some() {
+                        command_ended = command_ended.min(BootTime::now());
+                    }
+                }
+                signal = self.signals.recv() => {
+                    own_signals.insert(signal.as_raw());
+                }
+                order = self.tool.receive() => match order {
+                    // Nobody renews the lock any more.
+                    None => break,
+                    Some(Order::Reschedule(new)) if !is_lost => deadlines = new,
+                    Some(Order::Signal { number, reached_group }) => {
+                        // This process is outside the group. A sender that found both has signaled
+                        // every process, as systemd does.
+                        let reached_all = own_signals.remove(&number) && reached_group;
+                        if !reached_all && let Some(signal) = Signal::from_named_raw(number) {
+                            job.forward(signal, reached_group);
+                        }
+                    }
+                    Some(_) => {}
+                },
+                () = deadlines.terminate.reached(), if !is_lost => {
+                    is_lost = true;
+                    self.tool.report_stop();
+                    if !deadlines.kill.has_passed() {
+                        job.terminate_all();
+                    }
+                }
+                () = deadlines.kill.reached(), if is_lost => break,
+                () = (command_ended + wait_background).reached(), if !is_lost => return,
+                () = (command_ended + NOTICE_DELAY).reached(), if !is_lost && !has_named => {
+                    has_named = true;
+                    _ = std::thread::Builder::new().spawn(name_background_processes);
+                }
+            }
+        }
+        descendants::kill_all().await;
+        job.reap();
+    }
+}
+
+/// The processes of the job.
+struct Processes {
+    command: Pid,
+    /// The tool's process group.
+    group: Option<i32>,
+    /// Set when the command has ended.
+    status: Option<WaitStatus>,
+    /// The processes that were running when only the command got SIGTERM. Later ones are its cleanup.
+    unterminated: Vec<Process>,
+}
+
+impl Processes {
+    /// Sends a signal to the command, unless it already has it. The background processes take the
+    /// place of a command that has ended.
+    fn forward(&mut self, signal: Signal, reached_group: bool) {
+        let is_stop = matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT);
+        let mut missed = descendants::list();
+        missed.retain(|process| !reached_group || Some(process.group) != self.group);
+        let (targets, others): (Vec<_>, Vec<_>) = missed.into_iter().partition(|it| match self.status {
+            None => it.pid == self.command,
+            Some(_) => is_stop || it.parent == Some(process::getpid()),
+        });
+        for target in targets {
+            target.signal(signal);
+        }
+        if signal == Signal::TERM {
+            self.unterminated = others;
+        }
+    }
+
+    fn terminate_all(&mut self) {
+        self.unterminated.clear();
+        descendants::signal_all(Signal::TERM);
+    }
+
+    /// Reaps the children that have ended. Returns whether any process of the job is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match process::wait(WaitOptions::NOHANG) {
+                // A later process can have the same ID.
+                Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {
+                    self.status = Some(status);
+                    self.terminate_abandoned(status);
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return true,
+                // A call that does not block only fails if there are no children.
+                Err(_) => return false,
+            }
+        }
+    }
+
+    /// A shell that gets SIGTERM abandons its children, which would keep the lock. But a command that
+    /// has handled the signal may have passed it on, so a child with a handler may be cleaning up.
+    fn terminate_abandoned(&mut self, command: WaitStatus) {
+        for process in self.unterminated.drain(..) {
+            if (command.signaled() || !process.handles(Signal::TERM)) && process.is_running() {
+                process.signal(Signal::TERM);
+            }
+        }
+    }
+}
+
+fn name_background_processes() {
+    let processes = descendants::list();
+    let named = processes.iter().take(NAMED_PROCESSES_MAX);
+    let mut names: Vec<String> = named.map(|it| format!("{} ({})", it.name, it.pid.as_raw_pid())).collect();
+    if processes.len() > names.len() {
+        names.push(format!("and {} more", processes.len() - names.len()));
+    }
+    print_stderr(format_args!(
+        "the command has ended; waiting for the processes that it has started: {}. \
+         --wait-background limits this wait",
+        printable(&names.join(", "))
+    ));
+}
+
+/// The exit code that a shell would return.
+fn exit_code(status: WaitStatus) -> u8 {
+    let signaled = status.terminating_signal().map(|signal| i32::from(SIGNALED) + signal);
+    let code = status.exit_status().or(signaled);
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(BAD_ARGS)
+}
