@@ -68,6 +68,14 @@ impl Command {
         Self { notes, ..self }
     }
 
+    /// How many arguments the command uses at most. Its usage has a word for each.
+    pub(super) fn used_args(&self) -> usize {
+        match *self.counts.end() {
+            MANY if !self.usage.contains("...") => self.usage.matches(' ').count(),
+            most => most,
+        }
+    }
+
     pub(super) fn name(&self) -> &'static str {
         self.usage.split(' ').next().unwrap_or_default()
     }

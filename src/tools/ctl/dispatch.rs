@@ -7,7 +7,7 @@ use super::help;
 use super::line::Line;
 use super::printer::Printer;
 use super::settings::{Defaults, GLOBAL_FLAGS, read_variables};
-use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::failure::{print_stderr, warn_of_ignored};
 use crate::tools::cli::flags::{Flag, Kind};
 use std::ffi::OsString;
 
@@ -138,6 +138,7 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
         let arguments = command.usage.trim_start_matches(command.name());
         return Err(Error::bad_args(format_args!("wrong number of arguments; usage: {name}{arguments}")));
     }
+    warn_of_ignored(line.args.iter().skip(command.used_args()));
     read_variables(&mut line.flags, GLOBAL_FLAGS)?;
     if let [_, group, _] = found.path[..] {
         read_variables(&mut line.flags, group.flags)?;

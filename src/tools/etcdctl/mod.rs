@@ -7,6 +7,8 @@ mod choice;
 #[cfg(feature = "v3")]
 use super::cli::failure::print_stderr;
 use super::cli::job::supervisor;
+#[cfg(feature = "v3")]
+use super::v2::try_v2;
 use super::v2::{connect, finish, run_v2};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -32,6 +34,7 @@ pub(super) fn run_as_edition(args: Vec<OsString>) -> ExitCode {
     run_either(args, connect::EDITION_ENDPOINTS)
 }
 
+#[cfg_attr(not(feature = "v3"), allow(clippy::needless_pass_by_value))]
 fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
     // This variable has the lowest priority.
     let default = |name: &str| {
@@ -53,7 +56,8 @@ fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
             choice::Api::V3 => return pass_on(args),
             choice::Api::V2Ignoring(flag) => note(&flag),
             choice::Api::V3UnlessFound(flag) => {
-                let Ok(()) = run_v2(&args, env) else { return pass_on(args) };
+                // A line that is passed on uses all its arguments.
+                let Ok(()) = try_v2(&args, env) else { return pass_on(args) };
                 note(&flag);
                 return ExitCode::SUCCESS;
             }

@@ -30,6 +30,8 @@ pub(crate) enum Action {
 pub(super) enum Surplus {
     /// It uses or refuses them itself.
     Checked,
+    /// It ignores the arguments after this many, with a warning.
+    IgnoredAfter(usize),
     /// The arguments after this many are its job. They need not be UTF-8.
     JobAfter(usize),
 }
@@ -77,6 +79,10 @@ impl Command {
 
     pub(super) const fn surplus(self, surplus: Surplus) -> Self {
         Self { surplus, ..self }
+    }
+
+    pub(super) const fn uses_args(self, count: usize) -> Self {
+        self.surplus(Surplus::IgnoredAfter(count))
     }
 
     pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {

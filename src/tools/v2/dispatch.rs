@@ -4,7 +4,7 @@ use super::command::{Action, Command, Context, Surplus};
 use super::commands::COMMANDS;
 use super::connect::{Environment, all_spellings};
 use super::{help, manual};
-use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr, warn_of_ignored};
 use crate::tools::cli::flags::{Parsed, parse_command, parse_global};
 use std::ffi::OsString;
 
@@ -12,8 +12,17 @@ use std::ffi::OsString;
 const IGNORED_VERSION: &str =
     "Note: ETCDCTL_API=3 has no effect. This command line uses the v2 API; 'quorate ctl' always uses v3";
 
+#[derive(Clone, Copy)]
+pub(super) struct Invocation<'a> {
+    pub(super) line: &'a [OsString],
+    pub(super) env: Environment<'a>,
+    /// Whether ignored arguments cause a warning.
+    pub(super) warns: bool,
+}
+
 /// Parses and executes a command line.
-pub(super) async fn run(line: &[OsString], env: Environment<'_>) -> Result<(), Failure> {
+pub(super) async fn run(invocation: Invocation<'_>) -> Result<(), Failure> {
+    let Invocation { line, env, .. } = invocation;
     let args: Vec<String> = line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let globals = match parse_global(&all_spellings(), &args) {
         Ok(globals) => globals,
@@ -35,14 +44,20 @@ pub(super) async fn run(line: &[OsString], env: Environment<'_>) -> Result<(), F
             None => help::print(&help::app()),
             Some(topic) => help::print(&help::command("", find(COMMANDS, topic)?)),
         },
-        Some((name, _)) if name == "man" => manual::print_man_page(),
-        Some((name, rest)) if name == "completion" => manual::print_completion(rest),
+        Some((name, rest)) if name == "man" => {
+            warn_of_ignored(rest.iter());
+            manual::print_man_page()
+        }
+        Some((name, rest)) if name == "completion" => {
+            warn_of_ignored(rest.iter().skip(1));
+            manual::print_completion(rest)
+        }
         Some((name, rest)) => {
             let command = find(COMMANDS, name)?;
             if env("ETCDCTL_API").as_deref() == Some("3") {
                 print_stderr(IGNORED_VERSION);
             }
-            run_command("", command, &globals, rest, line, env).await
+            run_command("", command, &globals, rest, invocation).await
         }
     }
 }
@@ -53,20 +68,20 @@ fn find<'a>(commands: &'a [Command], name: &str) -> Result<&'a Command, Failure>
 }
 
 /// Runs a command of the group `parent`, which is empty or ends with a space. `args` are the last
-/// words of `line`.
+/// words of the line.
 async fn run_command(
     parent: &str,
     command: &Command,
     globals: &Parsed,
     args: &[String],
-    line: &[OsString],
-    env: Environment<'_>,
+    invocation: Invocation<'_>,
 ) -> Result<(), Failure> {
+    let Invocation { line, env, warns } = invocation;
     match command.action {
         Action::Group(subcommands) => match (parse_global(command.flags, args), args.split_first()) {
             (Ok(group), Some((name, rest))) if !group.help => {
                 let (parent, subcommand) = (format!("{} ", command.name), find(subcommands, name)?);
-                Box::pin(run_command(&parent, subcommand, globals, rest, line, env)).await
+                Box::pin(run_command(&parent, subcommand, globals, rest, invocation)).await
             }
             (Err(error), _) => usage_error(parent, command, &error),
             _ => help::print(&help::command(parent, command)),
@@ -75,6 +90,9 @@ async fn run_command(
             Ok(parsed) if parsed.help => help::print(&help::command(parent, command)),
             Ok(parsed) => {
                 let job = extract_job(command, &parsed, line, line.len() - args.len())?;
+                if warns && let Surplus::IgnoredAfter(count) = command.surplus {
+                    warn_of_ignored(parsed.args.iter().skip(count));
+                }
                 run(&Context { globals, command: parsed, job, env }).await
             }
             Err(error) => usage_error(parent, command, &error),

@@ -18,6 +18,7 @@ mod reference_tests;
 
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::terminal;
+use dispatch::Invocation;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -37,7 +38,17 @@ pub(super) fn finish(outcome: Result<(), Failure>) -> ExitCode {
 }
 
 pub(super) fn run_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {
+    start(Invocation { line: args, env, warns: true })
+}
+
+/// Like [`run_v2`], without a warning about ignored arguments.
+#[cfg(feature = "v3")]
+pub(super) fn try_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {
+    start(Invocation { line: args, env, warns: false })
+}
+
+fn start(invocation: Invocation<'_>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(BAD_ARGS, format_args!("cannot start: {error}")))?;
-    runtime.block_on(dispatch::run(args, env))
+    runtime.block_on(dispatch::run(invocation))
 }

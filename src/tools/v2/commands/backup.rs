@@ -22,6 +22,7 @@ const FLAGS: &[Flag] = &[
 
 pub(super) const COMMAND: Command =
     Command::new("backup", "save all keys to a backup directory", "", |context| Box::pin(run(context)))
+        .uses_args(0)
         .flags(FLAGS)
         .description("\"quorate restore DIR\" creates a new cluster from it.");
 

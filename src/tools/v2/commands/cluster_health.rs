@@ -22,6 +22,7 @@ pub(super) const COMMAND: Command =
     Command::new("cluster-health", "check the health of the etcd cluster", "", |context| {
         Box::pin(run(context))
     })
+    .uses_args(0)
     .flags(&[Flag::bool(&["forever", "f"], "forever check the health every 10 second until CTRL+C")]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use crate::v2_client::{Client, Error, GetOptions, Node, Response};
 
 pub(super) const COMMAND: Command =
     Command::new("get", "retrieve the value of a key", "<key>", |context| Box::pin(run(context)))
+        .uses_args(1)
         .flags(&[Flag::bool(&["sort"], "returns result in sorted order"), QUORUM]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {

@@ -8,12 +8,14 @@ use crate::v2_client::{GetOptions, Node};
 use std::io::{self, BufWriter, Write};
 
 pub(super) const COMMAND: Command =
-    Command::new("ls", "retrieve a directory", "[key]", |context| Box::pin(run(context))).flags(&[
-        Flag::bool(&["sort"], "returns result in sorted order"),
-        Flag::bool(&["recursive", "r"], "returns all key names recursively for the given path"),
-        Flag::bool(&["p"], "append slash (/) to directories"),
-        QUORUM,
-    ]);
+    Command::new("ls", "retrieve a directory", "[key]", |context| Box::pin(run(context))).uses_args(1).flags(
+        &[
+            Flag::bool(&["sort"], "returns result in sorted order"),
+            Flag::bool(&["recursive", "r"], "returns all key names recursively for the given path"),
+            Flag::bool(&["p"], "append slash (/) to directories"),
+            QUORUM,
+        ],
+    );
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.command.args.first().map_or("/", String::as_str);

@@ -9,6 +9,7 @@ pub(super) const COMMAND: Command =
     Command::new("mk", "make a new key with a given value", "<key> <value>", |context| {
         Box::pin(run(context))
     })
+    .uses_args(2)
     .flags(&[Flag::bool(&["in-order"], "create in-order key under directory <key>"), TTL]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {

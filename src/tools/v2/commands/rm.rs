@@ -6,12 +6,14 @@ use crate::tools::v2::command::{Command, Context};
 use crate::v2_client::DeleteOptions;
 
 pub(super) const COMMAND: Command =
-    Command::new("rm", "remove a key or a directory", "<key>", |context| Box::pin(run(context))).flags(&[
-        Flag::bool(&["dir"], "removes the key if it is an empty directory or a key-value pair"),
-        Flag::bool(&["recursive", "r"], "removes the key and all child keys(if it is a directory)"),
-        Flag::text(&["with-value"], "previous value"),
-        Flag::int(&["with-index"], "previous index"),
-    ]);
+    Command::new("rm", "remove a key or a directory", "<key>", |context| Box::pin(run(context)))
+        .uses_args(1)
+        .flags(&[
+            Flag::bool(&["dir"], "removes the key if it is an empty directory or a key-value pair"),
+            Flag::bool(&["recursive", "r"], "removes the key and all child keys(if it is a directory)"),
+            Flag::text(&["with-value"], "previous value"),
+            Flag::int(&["with-index"], "previous index"),
+        ]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.key()?;

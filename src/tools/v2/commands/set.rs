@@ -8,6 +8,7 @@ use crate::v2_client::SetOptions;
 
 pub(super) const COMMAND: Command =
     Command::new("set", "set the value of a key", "<key> <value>", |context| Box::pin(run(context)))
+        .uses_args(2)
         .description(
             "Set sets the value of a key.\n\n   \
          When <value> begins with '-', <value> is interpreted as a flag.\n   \

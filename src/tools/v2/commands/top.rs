@@ -23,6 +23,7 @@ pub(super) const COMMAND: Command =
     Command::new("top", "show running requests, and the busiest clients and keys", "", |context| {
         Box::pin(run(context))
     })
+    .uses_args(0)
     .description(
         "Requests are those for keys in the last 10 to 20 seconds. While\n   \
          authentication is enabled, only root may see this. Needs Quorate.",

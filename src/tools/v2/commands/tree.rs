@@ -9,13 +9,13 @@ use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};
 
 pub(super) const COMMAND: Command =
-    Command::new("tree", "draw the keys below a directory", "[key]", |context| Box::pin(run(context))).flags(
-        &[
+    Command::new("tree", "draw the keys below a directory", "[key]", |context| Box::pin(run(context)))
+        .uses_args(1)
+        .flags(&[
             Flag::bool(&["values"], "show the values"),
             Flag::bool(&["ttl"], "show the seconds until keys expire"),
             QUORUM,
-        ],
-    );
+        ]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.command.args.first().map_or("/", String::as_str);

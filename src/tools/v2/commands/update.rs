@@ -7,6 +7,7 @@ pub(super) const COMMAND: Command =
     Command::new("update", "update an existing key with a given value", "<key> <value>", |context| {
         Box::pin(run(context))
     })
+    .uses_args(2)
     .flags(&[TTL]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {

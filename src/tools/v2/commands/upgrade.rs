@@ -11,10 +11,12 @@ pub(super) const COMMAND: Command =
 const SUBCOMMANDS: &[Command] = &[
     Command::new("status", "show whether an upgrade can be finished", "", |context| {
         Box::pin(status(context))
-    }),
+    })
+    .uses_args(0),
     Command::new("finish", "use the new features; afterwards, no member can go back", "", |context| {
         Box::pin(finish(context))
-    }),
+    })
+    .uses_args(0),
 ];
 
 fn failure(error: impl std::fmt::Display) -> Failure {

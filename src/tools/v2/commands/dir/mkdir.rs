@@ -4,7 +4,9 @@ use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context, TTL};
 
 pub(in crate::tools::v2) const COMMAND: Command =
-    Command::new("mkdir", "make a new directory", "<key>", |context| Box::pin(run(context))).flags(&[TTL]);
+    Command::new("mkdir", "make a new directory", "<key>", |context| Box::pin(run(context)))
+        .uses_args(1)
+        .flags(&[TTL]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.key()?;

@@ -9,7 +9,8 @@ pub(in crate::tools::v2) const COMMAND: Command = Command::new(
     "removes the key if it is an empty directory or a key-value pair",
     "<key>",
     |context| Box::pin(run(context)),
-);
+)
+.uses_args(1);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.key()?;

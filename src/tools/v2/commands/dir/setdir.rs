@@ -11,6 +11,7 @@ pub(in crate::tools::v2) const COMMAND: Command = Command::new(
     "<key>",
     |context| Box::pin(run(context)),
 )
+.uses_args(1)
 .flags(&[TTL]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {

@@ -5,10 +5,9 @@ use crate::tools::v2::command::{Command, Context, TTL};
 use crate::v2_client::SetOptions;
 
 pub(in crate::tools::v2) const COMMAND: Command =
-    Command::new("updatedir", "update an existing directory", "<key> <value>", |context| {
-        Box::pin(run(context))
-    })
-    .flags(&[TTL]);
+    Command::new("updatedir", "update an existing directory", "<key>", |context| Box::pin(run(context)))
+        .uses_args(1)
+        .flags(&[TTL]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.key()?;

@@ -15,11 +15,13 @@ use std::io::Write as _;
 const AFTER_INDEX: Flag = Flag::int(&["after-index"], "watch after the given index");
 
 pub(super) const COMMAND: Command =
-    Command::new("watch", "watch a key for changes", "<key>", |context| Box::pin(run(context))).flags(&[
-        Flag::bool(&["forever", "f"], "forever watch a key until CTRL+C"),
-        AFTER_INDEX,
-        Flag::bool(&["recursive", "r"], "returns all values for key and child keys"),
-    ]);
+    Command::new("watch", "watch a key for changes", "<key>", |context| Box::pin(run(context)))
+        .uses_args(1)
+        .flags(&[
+            Flag::bool(&["forever", "f"], "forever watch a key until CTRL+C"),
+            AFTER_INDEX,
+            Flag::bool(&["recursive", "r"], "returns all values for key and child keys"),
+        ]);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let options = watch_options(context);
