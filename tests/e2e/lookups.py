@@ -80,7 +80,7 @@ class BackEnd:
         (root / "metrics").write_text(f"back_end {number}\n")
         self.server = start(ctx, root.name, sys.executable, "-m", "http.server", "--bind", self.host, "--directory", root, port)
         wait_for(lambda: fetch(port, host=self.host) == str(number), f"{root.name} responds")
-        [command] = blocks("Announce the back ends")
+        [command] = blocks("Announce the backends")
         command = replaced(command, ("web/1", f"web/{number}"), ("10.0.0.1:8080", f"{self.host}:{port}"))
         self.announcer = start(ctx, f"announce{number}", "sh", "-c", f"exec {command}", env=env)
 
