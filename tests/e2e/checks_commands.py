@@ -6,6 +6,7 @@ import time
 
 from checking import check, eventually, expect, expect_equal
 from cluster import ROOT
+from locking import output_as_holder
 from programs import start
 
 
@@ -26,7 +27,7 @@ def same_meaning(ctx):
         eventually(owner.output, 20, f"{first} has the lock")
         waiter = start(ctx, f"waiter{at}", *second, "lock", name, "--", "echo", "mine")
         time.sleep(1)
-        expect_equal((waiter.alive, waiter.output()), (True, ""), f"{second} beside {first}")
+        expect_equal((waiter.alive, output_as_holder(waiter)), (True, ""), f"{second} beside {first}")
         owner.stop()
         eventually(lambda waiter=waiter: "mine" in waiter.output(), 20, f"{second} gets the lock")
     expect("another election" in ctx.run(*v3, "elect", "job", "me").stderr, "an election through v3 is refused")
@@ -59,6 +60,22 @@ def same_meaning(ctx):
     expect_equal(succeed(ctx, *edition, "get", "/s").stdout, "/s\n1\n", "the output without the variable")
 
 
+@check("commands-warn-of-ignored-arguments")
+def ignored_arguments(ctx):
+    [member] = ctx.static_cluster(size=1)
+    for line, output, ignored in [
+        ("set /d/a b --tll 60", "b\n", '"--tll" "60"'),
+        ("set /d/a -v --ttl 600", "-v\n", None),
+        ("put /d/a b c", "OK\n", '"c"'),
+        ("get /d/a /d/b", "b\n", '"/d/b"'),
+        ("get /d --prefix", "/d/a\nb\n", None),
+        ("lease list all", "found 0 leases\n", '"all"'),
+        ("lock /l -- echo a b", "a b\n", None),
+    ]:
+        done = succeed(ctx, ctx.programs["etcdctl"], "--endpoints", member.url, *line.split())
+        expect_equal((done.stdout, done.stderr), (output, f"Warning: ignoring extra arguments: {ignored}\n" if ignored else ""), line)
+
+
 @check("commands-of-both-apis-share-a-lock")
 def share_a_lock(ctx):
     [member] = ctx.static_cluster(size=1)
@@ -76,9 +93,9 @@ def share_a_lock(ctx):
     waiters = [own(*pair[2:], f"/clean/{at}") for at, pair in enumerate(pairs)]
     time.sleep(2)
     for pair, owner, waiter in zip(pairs, owners, waiters, strict=True):
-        expect_equal((waiter.alive, waiter.output()), (True, ""), f"the second candidate of {pair}")
+        expect_equal((waiter.alive, output_as_holder(waiter)), (True, ""), f"the second candidate of {pair}")
         owner.stop()
-        eventually(waiter.output, 20, f"the second candidate of {pair} is the owner")
+        eventually(lambda waiter=waiter: output_as_holder(waiter), 20, f"the second candidate of {pair} is the owner")
         waiter.stop()
         expect("Warning" not in owner.output() + waiter.output(), f"a needless warning: {pair}")
 

@@ -10,6 +10,7 @@ import subprocess
 
 from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import free_port, is_running
+from locking import output_as_holder
 from programs import start, v3_directory
 
 from tls import Certificates
@@ -332,12 +333,12 @@ def locks(ctx):
             waiter = start(ctx, f"{name}{number}", *tool, name, queue, *arguments, env=env)
             if owner:
                 eventually(lambda q=queue: succeed(ctx, f"get {q}/ --prefix", env).count(f"{q}/") == 2, 20, "two keys")
-                expect_equal(waiter.output(), "", "the output of a waiter")
+                expect_equal(output_as_holder(waiter), "", "the output of a waiter")
                 owner.stop()
                 expect_equal(owner.wait_for_exit(20), 0, "the exit code after SIGTERM")
-            eventually(lambda w=waiter, q=queue: w.output().startswith(f"{q}/"), 20, f"{name} {number} is the owner")
+            eventually(lambda w=waiter, q=queue: output_as_holder(w).startswith(f"{q}/"), 20, f"{name} {number} is the owner")
             if arguments:
-                eventually(lambda w=waiter: observer.output().endswith(w.output()), 20, "the observer knows the leader")
+                eventually(lambda w=waiter: observer.output().endswith(output_as_holder(w)), 20, "the observer knows the leader")
             owner = waiter
 
     holder = start(ctx, "holder", *ours(ctx), "lock", "l", "--ttl=6", "--", "sh", "-c", "echo $$ $ETCD_LOCK_KEY; exec sleep 60", env=env)

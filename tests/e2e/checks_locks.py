@@ -80,7 +80,7 @@ def lock_order(ctx):
     holder = tool.start("lock", "/locks/order")
     expect(holder.stdout.readline().startswith("/locks/order/"), "the key of the lock is printed")
     code, _, errors = tool.run("lock", "--wait", "300ms", "/locks/order", "--", "true")
-    expect((code, errors) == (1, "Error:  /locks/order is locked\n"), f"--wait: {code} {errors}")
+    expect((code, errors) == (1, f"Error:  /locks/order is locked by {os.uname().nodename}:{holder.pid}\n"), f"--wait: {code} {errors}")
     stop(holder, 0)
     expect_equal(tool.run("lock", "--wait", "0", "/locks/order", "--", "/no/such/program")[0], 127, "exit code without a program")
     ctx.put(members[0], "/file", value="x")
@@ -109,8 +109,8 @@ def lock_lost(ctx):
     eventually(lambda: not runs(0), 1, "the command of a killed owner ends")
     has_begun(2)
 
-    # The owner is suspended for longer than the TTL: the next one gets the lock, with a higher token. When the
-    # owner continues, it stops its command.
+    # The owner is suspended for longer than the TTL: its command is stopped, and the next one gets the lock, with a
+    # higher token.
     third = begin()
     second.send_signal(signal.SIGSTOP)
     has_begun(3)

@@ -22,7 +22,7 @@ NOT_RUN = {
     "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
     "quorate ctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
     "quorate v2 announce": "The check `announce` runs this command.",
-    "quorate v2 lock": "The checks `lock-*` run this command.",
+    "quorate ctl lock": "The checks `lock-*` run this command.",
     "quorate v2 elect": "The checks `elect-*` run this command.",
     "quorate ctl member promote": "The check `healing-operator` runs this command.",
     "etcdctl --user root role add guest": "The check `v3-erlang-with-a-password` adds this role.",
@@ -235,6 +235,7 @@ def completely(ctx):
     names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
     names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "checks_fleet_clients.py", "../hosts/recipes.py")
+    names += ("checks_lock_queues.py", "../hosts/locks.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust.
     manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)

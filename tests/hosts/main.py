@@ -14,12 +14,13 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
 import lifecycle
+import locks
 import recipes
 import recovery
 from checking import eventually
 from nspawn import DEPLOY, Site, output
 
-SCENARIOS = {function.__name__: function for function in (*lifecycle.SCENARIOS, *recipes.SCENARIOS, *recovery.SCENARIOS)}
+SCENARIOS = {function.__name__: function for function in (*lifecycle.SCENARIOS, *locks.SCENARIOS, *recipes.SCENARIOS, *recovery.SCENARIOS)}
 # The first step, which is run like a scenario.
 BUILD = "build_image"
 

@@ -1,0 +1,198 @@
+"""A job behaves the same under each lock command and without a lock, and it stops when its lock is lost."""
+
+import fcntl
+import os
+import pathlib
+import pty
+import re
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from signal import SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH
+
+from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from cluster import is_running
+from locking import COMMANDS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
+
+# Longer than the tool delays a signal, in seconds. A repeated signal arrives within this time.
+SETTLE = 0.6
+TRAPS = "for name in HUP INT QUIT USR1 USR2 ALRM TERM WINCH; do trap \"echo $0-$name\" $name; done"
+REPORT = f"{TRAPS}; echo ready; until read line; do :; done"
+SLEEP = "sh -c 'echo ready; exec sleep 100'"
+
+REPORTER = ["sh", "-c", REPORT, "command"]
+WITH_WORKER = ["sh", "-c", f"{TRAPS}; exec 3<&0; sh -c '{REPORT}' worker <&3 & until wait; do :; done", "command"]
+CLEANS_UP = ["bash", "-c", f"trap 'sleep {SETTLE} && echo clean' EXIT; {SLEEP}"]
+CLEANS_UP_LATER = ["sh", "-c", f"trap '(sleep {SETTLE} && echo clean) & exit 3' TERM; {SLEEP} & wait"]
+STOPS_WORKER = ["sh", "-c", f"trap 'kill $!; sleep 0.1; exit 3' TERM; exec 3<&0; sh -c '{REPORT}' worker <&3 & wait"]
+# Becomes the leader of a process group, as `timeout` does.
+OWN_GROUP = ["perl", "-e", "setpgrp; exec @ARGV"]
+
+
+@dataclass
+class Case:
+    name: str
+    job: list
+    # The words after "ready", in any order.
+    prints: str
+    send: Callable = Run.signal_main
+    signals: tuple = ()
+    exit_code: int = 0
+    # What starts the lock command, or the job itself.
+    launcher: tuple = ()
+
+
+EACH = (SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGALRM, SIGTERM, SIGWINCH)
+EACH_ONCE = " ".join(f"command-{number.name[3:]}" for number in EACH)
+CASES = [
+    Case("stdin and the exit code", ["sh", "-c", "echo ready; read line; echo $line; exit 7"], "input", exit_code=7),
+    Case("bytes in an argument", ["echo", "ready", b"caf\xe9"], r"caf\xe9"),
+    Case("open files", ["sh", "-c", "echo ready; ls /proc/$$/fd; true"], "0 1 2"),
+    Case("each signal to the process", REPORTER, EACH_ONCE, Run.signal_main, EACH),
+    Case("each signal to the group", REPORTER, EACH_ONCE, Run.signal_group, EACH),
+    Case("each signal to the unit", REPORTER, EACH_ONCE, Run.signal_all, EACH),
+    Case("pidof", REPORTER, "command-TERM", Run.signal_binary, (SIGTERM,)),
+    Case("a reload", WITH_WORKER, "command-HUP command-USR1", Run.signal_main, (SIGHUP, SIGUSR1)),
+    Case("a graceful stop", WITH_WORKER, "command-TERM", Run.signal_main, (SIGTERM,)),
+    Case("a hangup", WITH_WORKER, "command-HUP worker-HUP", Run.signal_group, (SIGHUP,)),
+    Case("nohup", ["sh", "-c", "echo ready; read line; echo alive"], "alive", Run.signal_group, (SIGHUP,), launcher=("nohup",)),
+    Case("a handler under nohup", ["env", "--default-signal", *REPORTER], "command-HUP", signals=(SIGHUP,), launcher=("nohup",)),
+    Case("cleanup after kill", CLEANS_UP, "clean", Run.signal_main, (SIGTERM,), 143),
+    Case("cleanup after a stop of the unit", CLEANS_UP, "clean", Run.signal_all, (SIGTERM,), 143),
+    Case("cleanup after Ctrl-C", CLEANS_UP, "clean", Run.signal_group, (SIGINT,), 130),
+    Case("cleanup in the background", CLEANS_UP_LATER, "clean", Run.signal_main, (SIGTERM,), 3),
+    Case("a command that stops its worker", STOPS_WORKER, "worker-TERM", Run.signal_main, (SIGTERM,), 3),
+    Case("Ctrl-C for a new group", [*OWN_GROUP, *REPORTER], "command-INT", Run.signal_group, (SIGINT,)),
+    Case("a new group in a unit", [*OWN_GROUP, *REPORTER], "command-TERM", Run.signal_all, (SIGTERM,)),
+]
+
+
+def outcomes(ctx, member, case, suffix):
+    lines = {"no lock": []} | {command: lock_line(ctx, member, command, key_of(command, suffix), "--ttl=60") for command in COMMANDS}
+    runs = {way: Run(ctx, [*case.launcher, *line, *case.job]) for way, line in lines.items()}
+    for run in runs.values():
+        run.wait_for_words()
+        for number in case.signals:
+            case.send(run, number)
+    for run in runs.values():
+        run.wait_for_words(1 + len(re.findall("command-|worker-|clean", case.prints)))
+    time.sleep(SETTLE if case.signals else 0)
+    return {way: (run.finish(), sorted(run.words()[1:])) for way, run in runs.items()}
+
+
+@check("lock-jobs-behave-as-without-a-lock", timeout=300)
+def as_without_a_lock(ctx):
+    [member] = ctx.static_cluster(1)
+    for number, case in enumerate(CASES):
+        found = outcomes(ctx, member, case, number)
+        expect_equal(found, dict.fromkeys(found, (case.exit_code, sorted(case.prints.split()))), case.name)
+
+
+@check("lock-jobs-on-a-terminal")
+def on_a_terminal(ctx):
+    """Ctrl-C and `kill -INT` each reach the command once."""
+    [member] = ctx.static_cluster(1)
+    for command in COMMANDS:
+        keyboard, terminal = pty.openpty()
+        # The leader of a session gets the first terminal that it opens.
+        attach = ["sh", "-c", f'exec "$@" <> {os.ttyname(terminal)}', "sh"]
+        run = Run(ctx, [*attach, *lock_line(ctx, member, command, key_of(command)), *REPORTER])
+        run.wait_for_words()
+        run.signal_main(SIGINT)
+        run.wait_for_words(2)
+        os.write(keyboard, b"\x03")
+        run.wait_for_words(3)
+        time.sleep(SETTLE)
+        os.write(keyboard, b"\n")
+        expect_equal((run.exit_code(), run.words()[1:]), (0, ["command-INT"] * 2), command)
+
+
+@check("lock-jobs-with-background-processes")
+def background_processes(ctx):
+    [member] = ctx.static_cluster(1)
+    script = "sleep 100 & echo $!"
+    for command, run in [(command, locked(ctx, member, command, key_of(command), script=script)) for command in COMMANDS]:
+        [agent] = run.wait_for_words()
+        run.wait_for_error(f"sleep ({agent})")
+        limited = locked(ctx, member, command, key_of(command), "--wait-background=100ms", script=script)
+        limited.wait_for_error("which is locked by " + ("candidate" if command == "v2 elect" else run.name))
+        run.signal_main(SIGTERM)
+        expect_equal((run.exit_code(), is_running(agent)), (0, False), f"{command} after SIGTERM")
+        expect_equal((limited.exit_code(), is_running(*limited.words())), (0, True), f"{command} with a limit")
+
+
+def stubborn(ctx, member, command, name, ttl, **options):
+    """Starts a job outside the tool's process group, which only SIGKILL ends. It prints its process ID."""
+    script = """setsid sh -c 'trap "echo TERM" TERM; echo $$; for round in 1 2 3; do sleep 30 & wait; done' 2> /dev/null"""
+    return locked(ctx, member, command, name, f"--ttl={ttl}", script=script, **options)
+
+
+def wait_for_end_of_job(run):
+    eventually(lambda: not is_running(run.words()[0]), PATIENCE, run)
+
+
+def full_pipe():
+    _, end = os.pipe()
+    os.write(end, bytes(fcntl.fcntl(end, fcntl.F_GETPIPE_SZ)))
+    return end
+
+
+@check("lock-jobs-stop-when-the-key-is-deleted", modes=("plain", "tls", "users"))
+def deleted_key(ctx):
+    [member] = ctx.static_cluster(1)
+    runs = {command: stubborn(ctx, member, command, "/all" + key_of(command), 600) for command in COMMANDS}
+    blocked = [stubborn(ctx, member, command, "/all" + key_of(command, 2), 600, stderr=full_pipe()) for command in COMMANDS]
+    for run in (*runs.values(), *blocked):
+        run.wait_for_words()
+    ctx.http("DELETE", member.key("/all", recursive="true"))
+    for run in (*runs.values(), *blocked):
+        wait_for_end_of_job(run)
+    for command, run in runs.items():
+        expect_equal((run.exit_code(), run.words()[1:]), (LOST_EXIT_CODES[command], ["TERM"]), command)
+        expect("was lost: it has expired or was deleted; stopping the command" in run.errors(), str(run))
+
+
+@check("lock-jobs-end-before-the-next-holder-starts")
+def before_the_next_holder(ctx):
+    """The tool's process group is stopped, as by Ctrl-Z, or killed."""
+    [member] = ctx.static_cluster(1)
+
+    def attempt(turn):
+        successors = []
+        for command in COMMANDS:
+            for number in (SIGSTOP, SIGKILL):
+                name = key_of(command, f"-{turn}-{number}")
+                run = stubborn(ctx, member, command, name, 6)
+                pid = run.wait_for_words()[0]
+                run.signal_group(number)
+                successors.append(locked(ctx, member, command, name, script=f"! grep -s '^State:.[RS]' /proc/{pid}/status"))
+        for run in successors:
+            expect_unless_busy(run.exit_code() == 0, f"the old job runs beside {run}")
+
+    retry(attempt)
+
+
+@check("lock-jobs-stop-without-a-cluster")
+def without_a_cluster(ctx):
+    """Some holders have a blocked stderr. The others resume from a suspend that has outlasted their TTL."""
+    [member] = ctx.static_cluster(1)
+    ttl, library, lost_time = 8, ctx.dir / "clock.so", ctx.dir / "suspended"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("suspended_clock.c")], check=True)
+    env = {"LD_PRELOAD": str(library), "SUSPENDED": str(lost_time)}
+    suspended = [stubborn(ctx, member, command, key_of(command), ttl, env=env) for command in COMMANDS]
+    blocked = [stubborn(ctx, member, command, key_of(command, 2), ttl, stderr=full_pipe()) for command in COMMANDS]
+    for run in (*suspended, *blocked):
+        run.wait_for_words()
+    for run in suspended:
+        run.signal_all(SIGSTOP)
+    member.pause()
+    time.sleep(ttl + 0.5)
+    lost_time.write_bytes(bytes(ttl))
+    for run in suspended:
+        run.signal_all(SIGCONT)
+    # With a clock that has stood still, a holder would believe that it has time for SIGTERM.
+    for runs, signals in ((suspended, []), (blocked, ["TERM"])):
+        for run in runs:
+            wait_for_end_of_job(run)
+            expect_equal(run.words()[1:], signals, f"the signals before SIGKILL for {run}")
