@@ -93,7 +93,7 @@ async fn own(context: &Context<'_>, ttl: i64, value: Option<&Bytes>, job: Option
     let Outcome::Exited(code) = outcome? else { return Err(expired()) };
     match closed {
         Err(error) if code == 0 && error.is("requested lease not found") => return Err(expired()),
-        Err(error) if job.is_some() => job::report_failed_release(&key.to_string_lossy(), &error.text),
+        Err(error) if code != 0 => job::report_failed_release(&key.to_string_lossy(), &error.text),
         closed => closed?,
     }
     if code == 0 { Ok(()) } else { Err(Error::new(code, format_args!("exit status {code}"))) }
