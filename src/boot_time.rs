@@ -12,6 +12,7 @@ const RESUME_CHECK: Duration = Duration::from_millis(250);
 
 /// The time since the machine booted, including suspends. Its arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(clippy::unsafe_derive_deserialize, reason = "the only unsafe code is inside `select!`")]
 pub(crate) struct BootTime(Duration);
 
 impl BootTime {
