@@ -117,7 +117,7 @@ def tls_and_users(ctx):
     expect(without.returncode != 0, "a client without a certificate is served")
 
     for block in blocks("Users and roles") + blocks("Enable authentication"):
-        for command in block.replace("http://10.0.0.1:4001", "https://10.0.0.1:2379").splitlines():
+        for command in block.replace("http://127.0.0.1:4001", "https://10.0.0.1:2379").splitlines():
             if "auth disable" in command:
                 expect(cluster.try_run("quorate v2 get /before").returncode != 0, "a client without a password reads a key")
                 expect(cluster.try_run("quorate v2 -u web:PASSWORD get /before").returncode != 0, "a user without a right reads a key")

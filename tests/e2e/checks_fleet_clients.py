@@ -151,7 +151,7 @@ def ci_job(ctx):
 def prometheus(ctx):
     """The cluster has users, and the third machine only forwards."""
     use_users()
-    setting, config = blocks("Prometheus")
+    [setting, _], [config] = blocks("Health checks"), blocks("Prometheus")
     ctx.static_cluster(size=1, extra=("-cluster-max-members", 2), env=settings_in(setting))
     ctx.fleet.join(env=settings_in(setting))
     wait_for_log([ctx.fleet.join(env=settings_in(setting))], FORWARDS)

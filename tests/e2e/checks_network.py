@@ -63,7 +63,7 @@ def expect_as_on_page(ctx, heading, member):
         return re.sub(r"\b([mn]\d|leader|follower|[0-9a-f]{8,}|[\d.]+( \w?i?B)?)\b", "#", " ".join(line.split()))
 
     command, shown = re.search(rf"## {heading}\n(?s:.*?)\n    \$ (.+)\n((?:    .+\n)+)", PAGE.read_text()).groups()
-    command = command.replace("http://10.0.0.2:4001", member.url)
+    command = command.replace("http://127.0.0.1:4001", member.url)
     beginnings = [general(line.removesuffix("...")) for line in shown.splitlines()]
 
     def prints_them():

@@ -30,7 +30,6 @@ NOT_RUN = {
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
     "quorate ctl put": "The checks `ctl-*` compare these commands with those of etcdctl.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
-    "quorate restore FILE FLAGS": "The check `kubernetes-with-cache` restores a snapshot on three members.",
     "cp -a /var/lib/etcd": "The suite `import` converts copies of data directories.",
 }
 
@@ -135,17 +134,15 @@ def run_cluster(ctx, packages):
     eventually(lambda: "leader" in n1.run(status) and "no connection" not in n1.run(status), 10, "the status names the leader")
     n1.run("systemctl reload quorate; systemctl is-active quorate")
 
-    [members] = blocks("Members")
-    endpoints = members.splitlines()[0].partition("=")[2]
-    network.env["ETCDCTL_ENDPOINTS"] = endpoints
+    network.env["ETCDCTL_ENDPOINTS"] = ",".join(f"http://10.0.0.{number}:4001" for number in (1, 2, 3))
     network.run("quorate v2 set /before 1")
     [look] = blocks("Operating Quorate")
     n1.run(look)
     [both_apis] = blocks("The v3 API beside v2")
     printed = network.run(both_apis).split()
     expect_equal([printed.count(f"/greetings/{api}") for api in ("v2", "v3")], [2, 2], "how many tools list the keys")
-    for block in blocks("Restart a member") + blocks("Upgrade"):
-        network.run(block)
+    for block in blocks("Restart a member") + blocks("Rolling upgrade"):
+        n1.run(block)
     n3.power_off()
     replace(network, n4)
     use(network, n1)
@@ -188,9 +185,9 @@ def restore_service(machine):
 def use(network, member):
     """Runs the commands that need a running cluster."""
     [_, wait] = blocks("Remove a member")
-    network.run(wait)
+    member.run(wait)
     for block in [*blocks("Logs"), *blocks("Discovery URLs")]:
-        network.run(block.replace("HOST", "10.0.0.1"))
+        member.run(block.replace("HOST", "10.0.0.1"))
     [file] = blocks("Configuration files")
     member.write("/tmp/n1.yml", file.encode())
     member.run("quorate config -config-file /tmp/n1.yml")

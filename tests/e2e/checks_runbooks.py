@@ -185,7 +185,7 @@ def recovery(ctx):
     [backup, snapshot, _] = blocks("Back up")
     site.ask(1, backup)
     restore(site, data, "keys.gz")
-    site.network.run(snapshot)
+    site.ask(1, snapshot)
     restore(site, data, "keys.db")
 
 
@@ -197,9 +197,29 @@ def type_on(machine, block):
     return printed
 
 
-@check("documented-fleet", timeout=300, needs=[MOUNTS])
+def recover_from_disaster(site, machines):
+    """Restores the fleet on n1, which has lost its disk. The other machines still have newer data."""
+    [stop, new_token, set_token, restore_one, start] = blocks("Disaster recovery")
+    first, *others = machines
+    first.run(f"cd /root; {blocks('Back up')[0]}")
+    first.run("quorate ctl put /config/color red; systemctl stop quorate; rm -r /var/lib/quorate")
+    for machine in machines:
+        machine.run(stop)
+    url = site.network.run(new_token).strip()
+    for machine in machines:
+        machine.run(set_token.replace("NEW_URL", url))
+    first.run(f"cd /root; {restore_one.replace('NEW_URL', url)}")
+    for machine in others:
+        machine.run(start)
+    for machine in machines:
+        value = machine.run("quorate ctl get /config/color --print-value-only")
+        expect_equal(value, "blue\n", f"the restored key on {machine.name}")
+    return url
+
+
+@check("documented-fleet", timeout=400, needs=[MOUNTS])
 def fleet(ctx):
-    """Forms a fleet as install.md recommends, replaces all its founders, shrinks it, and switches it off."""
+    """Forms a fleet as install.md recommends, restores it, replaces all its machines, shrinks it, and switches it off."""
     site = Site(ctx)
     [service] = blocks("Start the discovery service")
     [settings, start] = blocks("Run a daemon on each machine")
@@ -227,6 +247,8 @@ def fleet(ctx):
     eventually(lambda: is_shown(founders[0].try_run(status).stdout, healthy), 60, f"{status} prints what the page shows")
     expect_equal(founders[0].run(put), ok, f"the output of {put}")
 
+    url = recover_from_disaster(site, founders)
+    eventually(lambda: is_shown(founders[0].try_run(status).stdout, healthy), 60, "the restored fleet has three voters")
     for number, old in enumerate(founders, 4):
         new = configure(number)
         type_on(new, start + wait)

@@ -31,14 +31,14 @@ def is_shown(printed, shown):
 
 
 class Terminal:
-    """A shell for a cluster. The manual calls its members n1 to n3, and gives them the addresses 10.0.0.1 to 10.0.0.3."""
+    """A shell for a cluster. The manual calls its members n1 to n3, and gives them the addresses 10.0.0.1 to 10.0.0.3. It runs on n1."""
 
     def __init__(self, ctx, members):
         self.ctx, self.members = ctx, members
         self.env = shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": ",".join(member.url for member in members)}
 
     def argv(self, command):
-        command = re.sub(r"http://10\.0\.0\.(\d):4001", lambda url: self.members[int(url[1]) - 1].url, command)
+        command = command.replace("http://127.0.0.1:4001", self.members[0].url)
         return ["bash", "-c", f"cd {self.ctx.dir}; exec 2>&1; {command}"]
 
     def as_in_manual(self, printed):

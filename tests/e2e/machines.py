@@ -83,18 +83,6 @@ class Machine:
         self.process.wait()
 
 
-# The workstation uses `ssh` to run commands on machines, by name or by address.
-WORKSTATION = """
-set -euo pipefail
-ssh() {
-    local process=PROCESS_${1#*@}
-    process=${process//./_}
-    shift
-    nsenter --target "${!process}" --all --root --wd env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin bash -c "$*"
-}
-"""
-
-
 class Network:
     """Connects machines with the addresses 10.0.0.1, 10.0.0.2 and so on to the workstation of their operator."""
 
@@ -117,11 +105,10 @@ class Network:
         self.ip("-n", self.name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", machine.pid)
         self.ip("-n", self.name, "link", "set", port, "master", "switch", "up")
         machine.run(f"ip address add 10.0.0.{number}/24 dev eth0 && ip link set eth0 up")
-        self.env |= {f"PROCESS_{name}": machine.pid for name in (machine.name, f"10_0_0_{number}")}
 
     def try_run(self, commands, timeout=60):
         """Runs commands on the workstation."""
-        script = f"{WORKSTATION}cd {self.ctx.dir}\n{commands}"
+        script = f"set -euo pipefail\ncd {self.ctx.dir}\n{commands}"
         return self.ctx.run("ip", "netns", "exec", self.name, "bash", "-c", script, env=self.env, timeout=timeout)
 
     def run(self, commands, timeout=60):

@@ -151,7 +151,7 @@ def upgrade(site):
     advice = re.search(r"see '(.*)' in (\S+)", printed)
     expect(advice, f"the upgrade does not say how to restart the daemon: {printed}")
     host.run(f"zgrep --line-regexp '## {advice[1]}' {advice[2]}")
-    site.run(*blocks(advice[1]))
+    host.run(*blocks(advice[1]))
     expect(not runs_old_program("quorate"), "the daemon runs the old program after its restart")
     site.wait_healthy(hosts)
     expect_no_deletion(host, since)
