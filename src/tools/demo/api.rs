@@ -1,13 +1,14 @@
 //! Sends requests to the members. Failed requests are retried at the next member.
 
 use super::error::Failure;
-use super::wait::HANG;
 use crate::embed::{Client, Error};
 use crate::v2_client;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// A wait or request that takes this long fails the demonstration.
+pub(super) const HANG: Duration = Duration::from_secs(180);
 /// Timeout of the first attempt of a request. It doubles whenever it has passed, so that a slow
 /// machine still answers.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(500);

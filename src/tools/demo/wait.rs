@@ -1,11 +1,9 @@
 //! Tells a slow machine from a cluster that hangs.
 
+use super::api::HANG;
 use super::error::Failure;
 use super::state::SharedState;
 use std::time::{Duration, Instant};
-
-/// A wait or request that takes this long fails the demonstration.
-pub(super) const HANG: Duration = Duration::from_secs(180);
 
 /// Interval of the notes about a long wait. On an idle machine, each wait is shorter.
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
