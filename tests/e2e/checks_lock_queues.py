@@ -175,3 +175,15 @@ def mixed_releases(ctx):
         waiters = [locked(ctx, member, old, key_of(command), program="older") for old in COMMANDS]
         time.sleep(1)
         expect_equal([(run.process.poll(), run.words()) for run in waiters], [(None, [])] * 3, f"the old commands after {command}")
+
+
+@check("lock-in-the-background-of-a-script")
+def in_the_background(ctx):
+    """A script that starts a lock without a command with `&` can release it with SIGINT, although its shell ignores that signal."""
+    [member] = ctx.static_cluster(1)
+    for command in COMMANDS:
+        holder = Run(ctx, ["env", "--ignore-signal=INT", *lock_line(ctx, member, command, key_of(command), "--ttl=600")])
+        holder.wait_for_words()
+        holder.signal_main(signal.SIGINT)
+        expect_equal(holder.exit_code(), 0, f"the exit code of {holder}")
+        expect_equal(locked(ctx, member, command, key_of(command)).finish(), 0, "the exit code of the next holder")

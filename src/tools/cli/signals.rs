@@ -56,8 +56,18 @@ pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
 impl Signals {
     /// From now on, the usual signals do not end the process. Ignored ones stay ignored, as under `nohup`.
+    ///
+    /// SIGINT is an exception, as in etcd's tool: a shell script ignores it for a background command, but
+    /// may still stop that command with `kill -INT`.
     pub(crate) fn new() -> io::Result<Self> {
-        Self::unless_ignored(ENDING.into_iter())
+        let mut signals = Self::unless_ignored(ENDING.into_iter())?;
+        signals.listen([Signal::INT].into_iter())?;
+        Ok(signals)
+    }
+
+    /// Like [`Self::new`], but a job must inherit every ignored signal.
+    pub(crate) fn for_lock(has_job: bool) -> io::Result<Self> {
+        if has_job { Self::unless_ignored(ENDING.into_iter()) } else { Self::new() }
     }
 
     pub(super) fn unless_ignored(names: impl Iterator<Item = Signal>) -> io::Result<Self> {

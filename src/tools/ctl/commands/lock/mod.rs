@@ -110,7 +110,7 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// Acquires the lock, and runs the job. Without a job, prints the key and waits for a signal.
     async fn hold(&self, session: &mut Session<'_>, job: Option<&Job>) -> Result<Outcome> {
-        let mut signals = Signals::new()?;
+        let mut signals = Signals::for_lock(job.is_some())?;
         let acquire = Box::pin(self.acquire(session.lease.id));
         let renewals =
             async { while lease::renew_when_due(&mut session.lease, self.cluster).await.is_some() {} };

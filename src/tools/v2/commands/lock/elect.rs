@@ -34,7 +34,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let [key, value, ..] = context.command.args.as_slice() else {
         return Err(Failure::error(BAD_ARGS, "key and value required"));
     };
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::for_lock(!context.job.is_empty())?;
     let ttl = Duration::from_secs(ttl(context)?);
     let client = Client::over_http(connect(context).await?);
     let mut backoff = RETRY;

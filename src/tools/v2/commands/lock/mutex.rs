@@ -44,7 +44,7 @@ pub(in crate::tools::v2::commands) const COMMAND: Command =
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let dir = context.key()?;
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::for_lock(!context.job.is_empty())?;
     let client = connect(context).await?;
     let waiting = Waiting::new(dir, &context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
     let give_up = CancellationToken::new();
