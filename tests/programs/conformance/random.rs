@@ -201,10 +201,12 @@ impl Run {
 
 impl Wait {
     /// What both connections have received. If it differs, waits for the slower server.
-    fn received(&mut self, timeout: Duration, pair: &mut Pair, seed: u64) -> (Response, Response) {
+    fn received(&mut self, mut timeout: Duration, pair: &mut Pair, seed: u64) -> (Response, Response) {
         wait_until(&format!("the same events with seed {seed}"), || {
             let theirs = or_error(self.to_etcd.response_within(timeout), &mut pair.etcd);
             let ours = or_error(self.to_quorate.response_within(timeout), &mut pair.quorate);
+            // A timeout of zero returns only the bytes that were read earlier.
+            timeout = Duration::from_millis(10);
             let is_settled = (theirs.complete && ours.complete)
                 || compare::difference(&self.request, &theirs, &ours).is_none()
                 || differences::explain(&self.request, &theirs, &ours).is_some();
