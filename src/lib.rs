@@ -109,8 +109,6 @@
 #[macro_use]
 mod crash;
 
-mod addressee;
-mod backoff;
 mod boot_time;
 mod discovery;
 mod embed;
@@ -121,13 +119,12 @@ pub mod legacy;
 mod limits;
 mod logging;
 mod member;
-mod names;
+mod net;
 mod proto;
 mod server;
 mod setting;
 mod storage;
 mod system;
-mod tcp;
 mod text;
 mod tls;
 #[cfg(feature = "server")]
@@ -135,8 +132,6 @@ mod tools;
 mod transfer;
 mod transport;
 mod typed;
-mod unix_socket;
-mod url;
 mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;

@@ -2,7 +2,7 @@
 
 use super::error::DiscoveryError;
 use crate::fleet::TokenOwner;
-use crate::url::HttpUrl;
+use crate::net::url::HttpUrl;
 use crate::v2_client::Node;
 use std::collections::BTreeMap;
 

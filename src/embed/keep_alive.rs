@@ -5,7 +5,7 @@ use super::error::Error;
 use super::keeper::Keeper;
 use super::operations::renewable;
 use super::registration::Registration;
-use crate::backoff::RenewalSchedule;
+use crate::net::backoff::RenewalSchedule;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::Instant;

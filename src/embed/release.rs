@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::local::{Local, until_stopped};
-use crate::backoff::Backoff;
+use crate::net::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

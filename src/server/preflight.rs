@@ -119,7 +119,7 @@ fn try_to_bind(address: &str) -> std::io::Result<SocketAddr> {
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
     let mut failure = AddrNotAvailable.into();
     for address in address.to_socket_addrs()? {
-        match crate::tcp::bind(address) {
+        match crate::net::tcp::bind(address) {
             Err(error) if error.kind() != AddrInUse => failure = error,
             _ => return Ok(address),
         }

@@ -1,7 +1,7 @@
 //! Forwards TCP connections of clients to fixed addresses in turn, for `etcd gateway`. TLS passes through.
 
-use crate::tcp::tune;
-use crate::unix_socket::Acceptor;
+use crate::net::tcp::tune;
+use crate::net::unix_socket::Acceptor;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;

@@ -1,10 +1,10 @@
 //! `etcd gateway start`: forwards TCP connections to the members, so that clients need only one address.
 
+use crate::net::unix_socket::Acceptor;
 use crate::server::relay::Relay;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::tool::{Failure, Tool};
 use crate::typed;
-use crate::unix_socket::Acceptor;
 use clap::{Parser, ValueEnum};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -52,7 +52,7 @@ async fn serve(
 ) -> Result<(), Failure> {
     let stopped = stop_signal()?;
     let address = if listen_addr.contains("://") { listen_addr } else { format!("http://{listen_addr}") };
-    let address = address.parse::<crate::url::HttpUrl>()?.listen_address();
+    let address = address.parse::<crate::net::url::HttpUrl>()?.listen_address();
     if endpoints.contains(&address) {
         return Err(format!("{address} is the address of the gateway itself").into());
     }

@@ -26,13 +26,13 @@ use super::handshake::{self, status_text};
 use super::keys::{Challenge, Purpose, signer};
 use super::logging::{error_text, one_line};
 use super::shared::{Shared, lock};
-use crate::names;
+use crate::net::resolver;
+use crate::net::unix_socket;
+use crate::net::url::HttpUrl;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
 use crate::proto::state::Member;
 use crate::tls::{SecureStream, TlsPort};
-use crate::unix_socket;
-use crate::url::HttpUrl;
 
 /// The largest answer, in bytes. It has space for 64 members with their URLs, and thousands of ids
 /// of removed members.
@@ -234,7 +234,7 @@ enum Place {
 impl Place {
     async fn resolve(url: &Uri, patience: Duration) -> Result<Self, String> {
         // The connector adds the port.
-        let addresses = names::resolve(host(url).unwrap_or_default(), 0, patience).await;
+        let addresses = resolver::resolve(host(url).unwrap_or_default(), 0, patience).await;
         addresses.map(Self::Addresses).map_err(|error| one_line(&error.to_string()))
     }
 

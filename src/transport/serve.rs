@@ -25,8 +25,8 @@ use super::connections::{Connection, ConnectionState, Connections, PacedSocket};
 use super::logging::{LINES_PER_MINUTE, error_text};
 use crate::limits::LogLimit;
 use crate::limits::browser::is_browser;
+use crate::net::unix_socket::Acceptor;
 use crate::tls::{HANDSHAKE_BYTE, Listener, Socket, TlsPort};
-use crate::unix_socket::Acceptor;
 
 /// The first bytes of every HTTP/2 connection. No HTTP/1 method starts with them.
 const HTTP2_PREFIX: &[u8] = b"PRI";

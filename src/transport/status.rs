@@ -16,7 +16,7 @@ use tower::ServiceExt as _;
 use super::handshake::status_text;
 use super::logging::error_text;
 use super::verify::Verifier;
-use crate::addressee;
+use crate::net::target_member;
 
 /// The route of the status on the peer port.
 pub(crate) const STATUS_PATH: &str = "/member/status";
@@ -86,7 +86,7 @@ impl Questions {
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         head.uri = format!("{REQUEST_PREFIX}{target}").parse().map_err(|_| "the path is too long")?;
         let response = send(peer, Request::from_parts(head, body)).await?;
-        match addressee::named_in(response.headers()) {
+        match target_member::named_in(response.headers()) {
             Some(_) => Ok(response),
             None if response.status() == StatusCode::NOT_FOUND => {
                 Err("it runs a release before 0.7.0".to_owned())

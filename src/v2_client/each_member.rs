@@ -4,7 +4,7 @@ use super::builder::Client;
 use super::error::Error;
 use super::transport::parse_endpoint;
 use super::types::Member;
-use crate::addressee::{self, Listed, Way};
+use crate::net::target_member::{self, Listed, Way};
 use std::sync::Arc;
 
 impl Client {
@@ -12,7 +12,7 @@ impl Client {
     pub(crate) async fn members_with_ways(&self) -> Result<Vec<(Member, Vec<Way>)>, Error> {
         let (endpoint, members) = self.list_members().await?;
         let listed: Vec<_> = members.iter().map(listed).collect();
-        let ways = addressee::ways(&listed, &endpoint);
+        let ways = target_member::ways(&listed, &endpoint);
         Ok(members.into_iter().zip(ways).collect())
     }
 

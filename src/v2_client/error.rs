@@ -1,6 +1,6 @@
 //! Errors of the client.
 
-use crate::addressee::{Addressee, NOT_ASKED};
+use crate::net::target_member::{Addressee, NOT_ASKED};
 use reqwest::header::HeaderMap;
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;

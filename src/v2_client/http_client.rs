@@ -1,6 +1,6 @@
 //! The underlying HTTP clients: one for http, one for https.
 
-use crate::names::Resolver;
+use crate::net::resolver::Resolver;
 use crate::tls::ClientTls;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use super::endpoints::Endpoints;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
-use crate::addressee::{self, Addressee};
+use crate::net::target_member::{self, Addressee};
 use crate::tls::ClientTls;
 use bytes::{Bytes, BytesMut};
 use reqwest::Url;
@@ -243,7 +243,7 @@ impl Transport {
             self.client_for(url)?.request(method, url.clone())
         };
         if let Some(addressee) = self.settings.addressee {
-            builder = builder.header(addressee::MEMBER, addressee::header_value(addressee.id));
+            builder = builder.header(target_member::MEMBER, target_member::header_value(addressee.id));
         }
         if let Some((content_type, text)) = &request.body {
             builder = builder.header(reqwest::header::CONTENT_TYPE, *content_type).body(text.clone());

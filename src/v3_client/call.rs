@@ -1,6 +1,6 @@
 //! One call of a method.
 
-use crate::addressee::Addressee;
+use crate::net::target_member::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};

@@ -8,7 +8,7 @@ use super::link::{Failure, Link};
 use super::members::Members;
 use super::session::Session;
 use super::settings::{Endpoint, RetryPolicy, Settings};
-use crate::backoff::Backoff;
+use crate::net::backoff::Backoff;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client::{Endpoints, FOLLOW_INTERVAL};
 use futures_util::future::BoxFuture;

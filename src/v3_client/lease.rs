@@ -1,8 +1,8 @@
 //! Leases that this process renews, and the keys of services.
 
 use super::call::Kind;
-use crate::backoff::Backoff;
 use crate::boot_time::BootTime;
+use crate::net::backoff::Backoff;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use prost::Message;

@@ -3,8 +3,9 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
+use crate::net::resolver;
+use crate::net::target_member;
 use crate::tls::ClientTls;
-use crate::{addressee, names};
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -125,7 +126,7 @@ impl Link {
             request = request.header("token", token);
         }
         if let Some(addressee) = call.addressee {
-            request = request.header(addressee::MEMBER, addressee::header_value(addressee.id));
+            request = request.header(target_member::MEMBER, target_member::header_value(addressee.id));
         }
         if call.kind == Kind::Watch {
             // A member that is cut off from the others ends the watch, instead of staying silent.
@@ -143,7 +144,7 @@ impl Link {
                 }
             })?;
         if call.addressee.is_some_and(|addressee| !addressee.has_answered(response.headers())) {
-            return Err(Failure::Sent(Status::unimplemented(addressee::NOT_ASKED)));
+            return Err(Failure::Sent(Status::unimplemented(target_member::NOT_ASKED)));
         }
         let refusal = Status::from_header_map(response.headers());
         if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
@@ -200,7 +201,7 @@ async fn connect(
     }
     let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let addresses =
-        names::resolve(host, endpoint.port_or_known_default().unwrap_or_default(), timeout).await?;
+        resolver::resolve(host, endpoint.port_or_known_default().unwrap_or_default(), timeout).await?;
     let socket = tokio::time::timeout(timeout, TcpStream::connect(&addresses[..])).await??;
     socket.set_nodelay(true)?;
     secure(Box::new(socket), host, tls).await

@@ -3,7 +3,7 @@
 use super::call::Kind;
 use super::link::{Failure, Link, Unreachable, connector, origin, uses_tls};
 use super::settings::{Endpoint, RetryPolicy, Settings};
-use crate::backoff::Backoff;
+use crate::net::backoff::Backoff;
 use crate::v2_client::Endpoints;
 use futures_util::future::select_ok;
 use reqwest::Url;

@@ -2,11 +2,11 @@
 
 use super::client::Client;
 use super::types::Lease;
-use crate::backoff::RenewalSchedule;
 use crate::embed::error::Error;
 use crate::embed::keep_alive::{KeepAlive, REPLACED};
 use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
+use crate::net::backoff::RenewalSchedule;
 use crate::v3_client::Registration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

@@ -306,7 +306,7 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
     const KEEPALIVE_PROBES: u32 = 4;
     if let Err(error) = socket.set_nodelay(true) {
         // A Unix socket needs none of the options.
-        return if crate::unix_socket::is_unix(socket)? { Ok(()) } else { Err(error) };
+        return if crate::net::unix_socket::is_unix(socket)? { Ok(()) } else { Err(error) };
     }
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;

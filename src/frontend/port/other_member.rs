@@ -1,9 +1,8 @@
-//! Passes a request that names another member to that one. [`crate::addressee`] describes the header.
+//! Passes a request that names another member to that one. [`crate::net::target_member`] describes the header.
 //!
 //! This member finds out who the client is, and passes on only the name of its user. So a password or a token never
 //! travels between members. The other member checks the rights of that user (`passed`).
 
-use crate::addressee;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::{MembersRoute, Rejection, Route};
@@ -11,6 +10,7 @@ use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::{gate, grpc_status};
+use crate::net::target_member;
 use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt as _, Limited, StreamBody};
@@ -72,7 +72,7 @@ impl Wanted {
 
     /// The same for a call of gRPC.
     pub(super) fn of_call(app: &App, request: &Request<Body>, connection: &ConnectionState) -> Option<Self> {
-        let names_member = request.headers().contains_key(addressee::MEMBER);
+        let names_member = request.headers().contains_key(target_member::MEMBER);
         Self::of(
             app,
             request,
@@ -81,7 +81,7 @@ impl Wanted {
     }
 
     fn of<T>(app: &App, request: &Request<T>, may_pass: bool) -> Option<Self> {
-        let id = may_pass.then(|| addressee::named_in(request.headers()))??;
+        let id = may_pass.then(|| target_member::named_in(request.headers()))??;
         // A member that starts may not know its ID yet.
         let (_, own) = app.ids();
         (own != 0).then_some(Self { id, is_other: id != own })
@@ -89,7 +89,7 @@ impl Wanted {
 
     /// Says in a response that it is about the wanted member.
     pub(super) fn confirm<T>(self, response: &mut hyper::Response<T>) {
-        response.headers_mut().insert(addressee::MEMBER, addressee::header_value(self.id));
+        response.headers_mut().insert(target_member::MEMBER, target_member::header_value(self.id));
     }
 
     /// Returns the response of the other member, or status 502. The rights for the route must have been checked.

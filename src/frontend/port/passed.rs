@@ -2,11 +2,11 @@
 
 use super::dispatch;
 use super::other_member::{REQUEST_BYTES_MAX, USER};
-use crate::addressee;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::Content;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::{Client, ConnectionState};
+use crate::net::target_member;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use hyper::header::HOST;
@@ -46,6 +46,6 @@ pub(crate) async fn answer(
         let (head, body) = dispatch::respond_to_call(app, request, &connection).await.into_parts();
         Response::from_parts(head, to_bytes(Body::new(body), RESPONSE_BYTES_MAX).await.ok()?)
     };
-    response.headers_mut().insert(addressee::MEMBER, addressee::header_value(app.ids().1));
+    response.headers_mut().insert(target_member::MEMBER, target_member::header_value(app.ids().1));
     Some(response)
 }

@@ -7,7 +7,7 @@
 use super::app::App;
 use super::state::ConnectionState;
 use crate::member::Member;
-use crate::url::HttpUrl;
+use crate::net::url::HttpUrl;
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName};
 use std::net::IpAddr;
@@ -44,8 +44,11 @@ pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
     let mut members = status.members_for_clients(&app.member.summary());
     if let Some(origin) = origin {
         let is_silent = |id| status.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
-        let machine =
-            Machine { own: status.id, urls: &app.config.client_urls, has_address: crate::tcp::has_address };
+        let machine = Machine {
+            own: status.id,
+            urls: &app.config.client_urls,
+            has_address: crate::net::tcp::has_address,
+        };
         machine.replace_loopback_urls(&mut members, origin, is_silent);
     }
     members

@@ -1,6 +1,6 @@
 //! The peer URLs that a client gives to a member.
 
-use crate::url::{HttpUrl, UrlError};
+use crate::net::url::{HttpUrl, UrlError};
 
 /// Maximum number of URLs of a member, and maximum length of each URL in bytes.
 const URLS_MAX: usize = 16;

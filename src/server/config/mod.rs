@@ -20,7 +20,7 @@ mod secret;
 mod validate;
 mod warnings;
 
-pub use crate::url::{HttpUrl, UrlError};
+pub use crate::net::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
 pub(crate) use cli::suggestion;
 #[cfg(feature = "server")]

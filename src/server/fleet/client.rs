@@ -3,7 +3,7 @@
 use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
-use crate::names;
+use crate::net::resolver;
 use crate::server::config::{Config, HttpUrl};
 use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
 use crate::server::tls::TlsPorts;
@@ -103,7 +103,7 @@ impl JoinClient {
     async fn ask_in_turn(&self, question: &Question, answers: &mut Answers) {
         let mut contacts: Vec<Contact> = question.urls.iter().map(|url| (url.clone(), None)).collect();
         if question.with_peers {
-            let resolve = |url| names::resolve(HttpUrl::host(url), HttpUrl::port(url), NEXT_AFTER);
+            let resolve = |url| resolver::resolve(HttpUrl::host(url), HttpUrl::port(url), NEXT_AFTER);
             for (url, found) in self.peers.iter().zip(join_all(self.peers.iter().map(resolve)).await) {
                 match found {
                     Ok(found) => {

@@ -3,10 +3,10 @@
 //! With a cluster secret, clients without TLS go through a tunnel to the peer port instead.
 
 use crate::fleet::{AnsweredMember, ClientPath, JoinAnswer};
-use crate::names;
+use crate::net::resolver;
+use crate::net::tcp::tune;
 use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
-use crate::tcp::tune;
 use crate::tls::{Socket, TlsPort};
 use futures_util::future::{select_all, select_ok, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ impl ClientPorts {
             let connect = |url| {
                 Box::pin(async move {
                     io::Result::Ok((
-                        names::connect(HttpUrl::host(url), HttpUrl::port(url), limit).await?,
+                        resolver::connect(HttpUrl::host(url), HttpUrl::port(url), limit).await?,
                         url,
                     ))
                 })

@@ -3,10 +3,10 @@
 //! The usual cause is a name with only IPv6 addresses beside a listener on 0.0.0.0. An address of another machine, or
 //! another port, may belong to a proxy or to NAT, so it proves nothing.
 
-use crate::names;
+use crate::net::resolver;
+use crate::net::tcp::has_address;
 use crate::server::config::{Config, HttpUrl};
 use crate::setting::Setting;
-use crate::tcp::has_address;
 use futures_util::future::join_all;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) async fn check(config: Config, clients: Vec<SocketAddr>, peers: Vec<S
 
 async fn check_url(url: &HttpUrl, bound: &[SocketAddr], setting: &str) {
     let addresses = loop {
-        match names::resolve(url.host(), url.port(), RETRY_PAUSE).await {
+        match resolver::resolve(url.host(), url.port(), RETRY_PAUSE).await {
             Ok(addresses) => break addresses,
             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }

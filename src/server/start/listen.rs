@@ -1,8 +1,8 @@
 //! The sockets that a member listens on.
 
+use crate::net::tcp;
 use crate::server::StartError;
 use crate::server::config::HttpUrl;
-use crate::tcp;
 use crate::tls::{Listener, TlsPort};
 use ipnet::IpNet;
 use std::io;

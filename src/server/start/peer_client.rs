@@ -1,6 +1,6 @@
 //! Asks the peer ports of other members, before this one has its transport.
 
-use crate::names::Resolver;
+use crate::net::resolver::Resolver;
 use crate::server::config::HttpUrl;
 use crate::server::tls::TlsPorts;
 use crate::text::error_chain;

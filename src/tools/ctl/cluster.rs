@@ -6,7 +6,7 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
-use crate::addressee::{Addressee, Way};
+use crate::net::target_member::{Addressee, Way};
 use crate::tools::cli::failure::print_stderr;
 use crate::v2_client::{self, GetOptions};
 use crate::v3_client::{

@@ -1,11 +1,11 @@
 //! Judges a cluster by the answers of its members. This module does no I/O.
 
 use crate::frontend::advice;
+use crate::net::url::HttpUrl;
 use crate::server::NO_MEMBER_YET;
 use crate::text::printable;
 use crate::tls::is_about_secret;
 use crate::tools::table;
-use crate::url::HttpUrl;
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ mod settings;
 
 use super::descendants::reap_orphans;
 use super::failure::{print_stderr, print_warning};
-use crate::backoff::RenewalSchedule;
+use crate::net::backoff::RenewalSchedule;
 use crate::text::printable;
 use crate::transfer::point::now_ms;
 use health::{Health, Tally, reason_key, reason_value};

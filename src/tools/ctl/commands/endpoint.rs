@@ -1,6 +1,6 @@
 //! `endpoint`: asks each endpoint about itself.
 
-use crate::addressee::{self, Listed, Way};
+use crate::net::target_member::{self, Listed, Way};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
@@ -84,7 +84,7 @@ pub(super) async fn ways_to_members(cluster: &Cluster) -> Result<Vec<(String, Wa
             client_urls: &it.client_ur_ls,
         })
         .collect();
-    let ways = members.iter().zip(addressee::ways(&listed, endpoint));
+    let ways = members.iter().zip(target_member::ways(&listed, endpoint));
     Ok(ways.flat_map(|(member, ways)| ways.into_iter().map(|way| (way.label(&member.name), way))).collect())
 }
 

@@ -1,7 +1,7 @@
 //! `alarm`, `compaction`, `defrag` and `move-leader`.
 
 use super::endpoint;
-use crate::addressee::Addressee;
+use crate::net::target_member::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::cli::failure::print_stderr;

@@ -1,6 +1,6 @@
 //! `cluster-health`: checks the health of every member, and that all of them are one cluster.
 
-use crate::addressee::Way;
+use crate::net::target_member::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
 use crate::tools::cli::flags::Flag;

@@ -1,6 +1,6 @@
 //! `top`: shows what the members are doing.
 
-use crate::addressee::Way;
+use crate::net::target_member::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::Flag;

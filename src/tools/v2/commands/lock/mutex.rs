@@ -5,9 +5,9 @@
 
 use super::hold::{hold, release, warn_of_rival};
 use super::retry::{KEY_NOT_FOUND, NOT_A_DIRECTORY, RETRY, TTL, connect, retry, ttl};
-use crate::backoff::Backoff;
 use crate::boot_time::BootTime;
 use crate::embed::{self, Lease};
+use crate::net::backoff::Backoff;
 use crate::store::is_clean_path;
 use crate::text::{printable, quoted};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};

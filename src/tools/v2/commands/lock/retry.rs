@@ -1,6 +1,6 @@
 //! The connection to the cluster, and repeated attempts.
 
-use crate::backoff::Backoff;
+use crate::net::backoff::Backoff;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
 use crate::tools::cli::flags::Flag;

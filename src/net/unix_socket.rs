@@ -3,7 +3,7 @@
 //! Both kinds use the same system calls, so the types and the futures of a connection exist only once.
 //! Only their addresses and options differ: these calls fail for a Unix socket.
 
-use crate::tcp::Fallback;
+use crate::net::tcp::Fallback;
 use rustix::net::{AddressFamily, getsockname};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

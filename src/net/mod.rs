@@ -1,0 +1,8 @@
+//! Networking that clients and servers share: URLs, name resolution, sockets and retries.
+
+pub(crate) mod backoff;
+pub(crate) mod resolver;
+pub(crate) mod target_member;
+pub(crate) mod tcp;
+pub(crate) mod unix_socket;
+pub(crate) mod url;
