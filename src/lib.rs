@@ -122,7 +122,6 @@ mod member;
 mod net;
 mod proto;
 mod server;
-mod setting;
 mod storage;
 mod system;
 mod text;
@@ -131,7 +130,6 @@ mod tls;
 mod tools;
 mod transfer;
 mod transport;
-mod typed;
 mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;

@@ -1,6 +1,6 @@
 //! Errors of discovery. Most messages contain a remedy.
 
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use std::fmt;
 use std::time::Duration;
 

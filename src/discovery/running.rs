@@ -13,7 +13,7 @@ use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
 use crate::fleet::{Claim, Token};
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use super::registry::{LocalMember, Progress, Registry, parse_size, registration_
 use super::response::{Failure, HttpResponse, Reply};
 use super::service::{Service, Timing};
 use super::*;
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use crate::tls::TlsFiles;
 use crate::v2_client::Node;
 use crate::wait::HANG;

@@ -38,7 +38,7 @@ impl V3Service {
     pub(super) fn new(settings: &V3Settings, timing: Timing) -> Result<Self, DiscoveryError> {
         let bad = |reason| DiscoveryError::BadSettings { reason };
         let parse = |name: &String| {
-            crate::typed::endpoint(name, settings.prefers_tls())
+            crate::text::user_input::endpoint(name, settings.prefers_tls())
                 .map_err(|reason| bad(format!("-discovery-endpoints has {:?}: {reason}", redact(name))))
         };
         let endpoints: Vec<Url> = settings.endpoints.iter().map(parse).collect::<Result<_, _>>()?;

@@ -3,7 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use crate::member::Consistency;
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use crate::transfer::backup::{BackupError, BackupFile, Source};
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;

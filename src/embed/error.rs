@@ -2,8 +2,8 @@
 
 use crate::member::{BackendError, MembersError, ServerError};
 use crate::replica::ChangeError;
-use crate::setting::Audience;
 use crate::store::{ErrorCode, OVER_QUOTA, StoreError};
+use crate::text::setting::Audience;
 use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
 
 /// What does not exist, if a request names an unknown member.

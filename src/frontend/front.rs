@@ -6,7 +6,7 @@ use super::shared::download::TooSlow;
 use super::shared::readiness::{Check, readiness_for};
 use super::{admin, port, v2};
 use crate::member::{BackendError, Handle, View};
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use crate::tls::{Listener, TlsPort, Tunnel};
 use axum::body::Body;
 use bytes::Bytes;

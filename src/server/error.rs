@@ -3,8 +3,8 @@
 use super::config::ConfigError;
 use crate::discovery::DiscoveryError;
 use crate::member::ServerError;
-use crate::setting::{Audience, Remedy, Setting};
 use crate::storage::StorageError;
+use crate::text::setting::{Audience, Remedy, Setting};
 use crate::tls::TlsError;
 use std::error::Error;
 use std::{fmt, io};

@@ -1,7 +1,7 @@
 //! TLS on both ports of a member.
 
 use super::config::{Config, Port};
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort, self_signed};
 use std::future::pending;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The data directory: its lock, the identity, and other small files.
 
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::setting::{Audience, Remedy};
+use crate::text::setting::{Audience, Remedy};
 
 /// An error of the data directory.
 ///

@@ -3,7 +3,7 @@
 //! Unrelated files only cause a warning. Data of an etcd or of a member in the wrong place is
 //! refused, because the member would start empty, and its clients would not find their keys.
 
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use std::path::{Path, PathBuf};
 
 use super::error::StorageError;

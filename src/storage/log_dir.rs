@@ -5,7 +5,7 @@
 //! the log of another data directory, and an older program fails instead of creating an empty log.
 //! After a zero byte, the file has the path of `member` itself, by which a copy is recognized.
 
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

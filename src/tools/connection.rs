@@ -5,8 +5,8 @@
 
 use super::cli::failure::print_warning;
 use super::cli::password;
+use crate::text::user_input;
 use crate::tls::ClientFiles;
-use crate::typed;
 use crate::v2_client::{Client, Error};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use std::cell::OnceCell;
@@ -94,7 +94,7 @@ impl Given<'_> {
             self.find(setting.spellings.iter().rev()).is_some_and(|(name, _)| name == setting.spellings[0])
         };
         let scheme = if is_v3(&CA) || is_v3(&CERT) { "https://" } else { "" };
-        typed::endpoint_names(list)
+        user_input::endpoint_names(list)
             .map(|name| if name.contains("://") { name } else { format!("{scheme}{name}") })
             .collect()
     }

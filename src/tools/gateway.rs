@@ -2,9 +2,9 @@
 
 use crate::net::unix_socket::Acceptor;
 use crate::server::relay::Relay;
+use crate::text::user_input;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::tool::{Failure, Tool};
-use crate::typed;
 use clap::{Parser, ValueEnum};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -30,13 +30,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     listen_addr: String,
     /// How long a member that has refused a connection is only tried after all others
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = typed::duration)]
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = user_input::duration)]
     retry_delay: Duration,
 }
 
 /// Returns `host:port`.
 fn parse_endpoint(text: &str) -> Result<String, String> {
-    let url = typed::endpoint(text, false)?;
+    let url = user_input::endpoint(text, false)?;
     let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or("it must be HOST:PORT")?;
     Ok(format!("{host}:{port}"))
 }

@@ -1,10 +1,10 @@
 //! `quorate healing`: shows and changes how a cluster replaces its members.
 
 use crate::text::printable;
+use crate::text::user_input;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool, print};
-use crate::typed;
 use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{Parser, value_parser};
@@ -31,13 +31,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     max_members: Option<u32>,
     /// How long a voter may be silent before a standby gets its vote, such as 30s
-    #[arg(long, value_name = "TIME", value_parser = typed::duration)]
+    #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     vote_delay: Option<Duration>,
     /// How long a standby may be silent before it is dropped, such as 30min
-    #[arg(long, value_name = "TIME", value_parser = typed::duration)]
+    #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     remove_delay: Option<Duration>,
     /// How often a machine that forwards its clients asks for a place
-    #[arg(long, value_name = "TIME", value_parser = typed::duration)]
+    #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     sync_interval: Option<Duration>,
     /// Which machines with the discovery token may join: all (open), none (closed), or all until the cluster
     /// has users, and then those with a certificate for members (guarded)

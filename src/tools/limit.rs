@@ -115,7 +115,9 @@ impl User {
 }
 
 fn parse_size(text: &str) -> Result<u64, &'static str> {
-    Some(crate::typed::size(text)?).filter(|bytes| *bytes > 0).ok_or("it must be more than 0; see --remove")
+    Some(crate::text::user_input::size(text)?)
+        .filter(|bytes| *bytes > 0)
+        .ok_or("it must be more than 0; see --remove")
 }
 
 impl Tool for Args {

@@ -2,9 +2,9 @@
 
 use super::tool::{Failure, Tool, confirm, print};
 use crate::server::orders::{Answer, Mailbox, Order};
-use crate::setting::Audience;
 use crate::storage;
 use crate::text::printable;
+use crate::text::setting::Audience;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -35,7 +35,7 @@ pub(super) struct Args {
     #[arg(long)]
     small_revisions: bool,
     /// How long the member may take to ask the others, and to start again
-    #[arg(long, value_name = "TIME", default_value = "10min", value_parser = crate::typed::duration)]
+    #[arg(long, value_name = "TIME", default_value = "10min", value_parser = crate::text::user_input::duration)]
     timeout: Duration,
 }
 

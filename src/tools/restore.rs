@@ -122,7 +122,7 @@ fn take_own_flags(args: &[String]) -> Result<(Option<Point>, RestoreOptions, Vec
 }
 
 fn parse_until(text: &str) -> Result<Point, String> {
-    if crate::typed::duration(text).is_ok_and(|ago| !ago.is_zero()) {
+    if crate::text::user_input::duration(text).is_ok_and(|ago| !ago.is_zero()) {
         return Err(format!(
             "--until {text} would be another moment for each member; name a time or a revision"
         ));

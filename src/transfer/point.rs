@@ -28,7 +28,7 @@ mod text {
 
     /// Also accepts how long ago a point was.
     pub(crate) fn parse_point(text: &str) -> Result<Point, String> {
-        match crate::typed::duration(text) {
+        match crate::text::user_input::duration(text) {
             Ok(ago) if !ago.is_zero() => Ok(Point::Time(
                 super::now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
             )),
@@ -69,7 +69,7 @@ mod text {
             if is_grouped && let Ok(revision @ 1..) = text.replace(',', "").parse() {
                 return Ok(Self::Revision(revision));
             }
-            crate::typed::time(text)
+            crate::text::user_input::time(text)
                 .map(Self::Time)
                 .map_err(|cause| format!("{text:?} is neither a revision nor a time: {cause}"))
         }

@@ -315,7 +315,7 @@ impl Transport {
 /// Parses an endpoint. The default scheme is http.
 pub(super) fn parse_endpoint(text: &str) -> Result<Url, Error> {
     let invalid = |reason: String| Error::InvalidEndpoint { endpoint: text.to_owned(), reason };
-    let mut url = crate::typed::endpoint(text, false).map_err(invalid)?;
+    let mut url = crate::text::user_input::endpoint(text, false).map_err(invalid)?;
     if !matches!(url.scheme(), "http" | "https") {
         return Err(invalid(format!("unsupported protocol scheme {:?}", url.scheme())));
     }

@@ -6,8 +6,8 @@
 use crate::embed::error::Error;
 use crate::frontend::v3_error;
 use crate::member::BackendError;
-use crate::setting::Audience;
 use crate::store::OVER_QUOTA;
+use crate::text::setting::Audience;
 use crate::v3_client::{Call, Failure, Failures, Kind, needs_login};
 use tonic::{Code, Status};
 

@@ -4,7 +4,7 @@ use super::app::App;
 use crate::member::alarms::describe_directories;
 use crate::member::{Alarm, Status};
 use crate::replica::DiskHealth;
-use crate::setting::{Audience, Remedy};
+use crate::text::setting::{Audience, Remedy};
 
 /// One condition, and the problem if it is not met.
 pub(crate) type Check = (&'static str, Option<String>);

@@ -29,9 +29,9 @@ use crate::proto::command::ChangeKind;
 use crate::replica::{
     DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
 };
-use crate::setting::Remedy;
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
+use crate::text::setting::Remedy;
 use futures_util::FutureExt as _;
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;

@@ -12,8 +12,8 @@ use crate::member::{ServerError, StopCause};
 use crate::replica::{
     LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
 };
-use crate::setting::Audience;
 use crate::storage::StorageError;
+use crate::text::setting::Audience;
 use std::sync::atomic::Ordering;
 
 /// Advice for a member that may have the only copy of the data.

@@ -4,7 +4,7 @@ use crate::member::core::context::DriverContext;
 use crate::member::notes::{self, Superseded};
 use crate::member::{ServerError, StopCause};
 use crate::replica::Replica;
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 
 /// Saves the recoveries that this member has made or disputes.
 pub(crate) fn save(replica: &Replica, context: &DriverContext) {

@@ -2,7 +2,7 @@
 
 use super::Config;
 use crate::replica::{Description, HealingSettings, Presence};
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use std::time::Duration;
 
 impl Config {

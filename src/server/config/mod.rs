@@ -31,7 +31,7 @@ use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
 use crate::member::core::short_history::Retention;
 use crate::replica::Healing;
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
 use std::fmt;
 use std::path::PathBuf;

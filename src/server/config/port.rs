@@ -1,7 +1,7 @@
 //! Derives the TLS settings of both ports from a [`Config`], and checks that they fit its URLs.
 
 use super::{Config, HttpUrl};
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use crate::tls::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, Verified};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! What the cluster secret means for the other settings.
 
 use super::{Config, HttpUrl};
-use crate::setting::{Remedy, Setting};
+use crate::text::setting::{Remedy, Setting};
 use crate::tls::ClusterSecret;
 
 impl Config {

@@ -2,8 +2,8 @@
 
 use super::{Bootstrap, ClusterState, Config, ConfigError, HttpUrl, InitialMember};
 use crate::discovery::{DiscoveryService, redact};
-use crate::setting::Setting;
 use crate::store::COMMAND_BYTES_MAX;
+use crate::text::setting::Setting;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::port::Port;
 use super::validate::authority_of;
 use super::{Config, HttpUrl};
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use reqwest::Url;
 
 impl Config {

@@ -11,7 +11,7 @@ use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
 use crate::server::StartError;
 use crate::server::config::Config;
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

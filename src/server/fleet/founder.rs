@@ -7,7 +7,7 @@
 use crate::member::ids;
 use crate::replica::State;
 use crate::server::config::Config;
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The settings of this machine that decide which cluster it founds.

@@ -7,7 +7,7 @@ use crate::discovery::{self, DiscoveryService, RunningCluster};
 use crate::fleet::Claim;
 use crate::member::handle::Handle;
 use crate::member::{Alarm, ids};
-use crate::setting::Audience;
+use crate::text::setting::Audience;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@
 use crate::net::resolver;
 use crate::net::tcp::has_address;
 use crate::server::config::{Config, HttpUrl};
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use futures_util::future::join_all;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -5,7 +5,7 @@
 
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
-use crate::setting::{Audience, Setting};
+use crate::text::setting::{Audience, Setting};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tokio::net::lookup_host;

@@ -9,7 +9,7 @@ use crate::replica::MemberInfo;
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
-use crate::setting::Setting;
+use crate::text::setting::Setting;
 use crate::tls;
 use serde::Deserialize;
 use std::collections::BTreeMap;

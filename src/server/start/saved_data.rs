@@ -5,9 +5,9 @@
 //! cases it stops, and names the commands that restore.
 
 use crate::server::config::{Config, HttpUrl};
-use crate::setting::{Audience, Setting};
 use crate::storage::{self, BACKUP_NAME, StorageError};
 use crate::text::quoted;
+use crate::text::setting::{Audience, Setting};
 use crate::transfer::{Saved, recognize};
 use std::path::{Path, PathBuf};
 

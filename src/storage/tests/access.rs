@@ -2,8 +2,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 
-use crate::setting::Audience;
 use crate::storage::{DataDir, StorageError, inspect};
+use crate::text::setting::Audience;
 
 const NOBODY: u32 = 65534;
 

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{damaged_path, flip};
-use crate::setting::Audience;
 use crate::storage::{DataDir, Identity, PrivateKey, StorageError, inspect};
+use crate::text::setting::Audience;
 
 fn identity() -> Identity {
     Identity {

@@ -3,8 +3,8 @@ use std::path::Path;
 
 use super::recovery::identity;
 use super::{CLUSTER_ID, at, content, copy_dir, entries, hard_state, state};
-use crate::setting::Audience;
 use crate::storage::{DataDir, StorageError, check, inspect};
+use crate::text::setting::Audience;
 
 /// Creates a member whose log ends at 5.
 fn create(data: &Path, wal: Option<&Path>) {

@@ -3,13 +3,13 @@
 mod follow;
 mod metrics;
 
+use crate::text::user_input;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::listener::start_metrics;
 use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool};
 use crate::transfer::archive::Writer;
-use crate::typed;
 use clap::Parser;
 use follow::Follower;
 use metrics::Lag;
@@ -41,7 +41,9 @@ pub(crate) struct Args {
 }
 
 fn parse_keep(text: &str) -> Result<Duration, &'static str> {
-    Some(typed::duration(text)?).filter(|keep| !keep.is_zero()).ok_or("it must be a time such as 12h or 30d")
+    Some(user_input::duration(text)?)
+        .filter(|keep| !keep.is_zero())
+        .ok_or("it must be a time such as 12h or 30d")
 }
 
 impl Tool for Args {

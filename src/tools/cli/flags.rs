@@ -12,7 +12,7 @@
 //! These are the rules of Go's `flag` package and of the library that etcd's tool uses. `clap`
 //! cannot be configured to follow all of them.
 
-use crate::typed;
+use crate::text::user_input;
 use clap::{Arg, ArgAction};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -226,10 +226,10 @@ fn convert(kind: Kind, name: &str, text: &str) -> Result<Value, String> {
             _ => Err(format!("invalid boolean value {text:?} for -{name}: parse error")),
         },
         Kind::Int | Kind::Seconds => parse_int(text)
-            .or_else(|why| typed::ttl_seconds(text).filter(|_| kind == Kind::Seconds).ok_or(why))
+            .or_else(|why| user_input::ttl_seconds(text).filter(|_| kind == Kind::Seconds).ok_or(why))
             .map(Value::Int)
             .map_err(|why| format!("invalid value {text:?} for flag -{name}: {why}")),
-        Kind::Duration => typed::duration(text).map(Value::Duration).map_err(|cause| {
+        Kind::Duration => user_input::duration(text).map(Value::Duration).map_err(|cause| {
             format!(
                 "invalid value {text:?} for flag -{name}: {}",
                 if text.starts_with(|c: char| c.is_ascii_digit()) { cause } else { "parse error" }

@@ -3,12 +3,12 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::line::Line;
 use crate::discovery::dns;
+use crate::text::user_input;
 use crate::tls::{ClientFiles, ClientTls, TlsError};
 use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use crate::tools::cli::password;
 use crate::tools::connection::{LOCAL_TLS_ENDPOINTS, other_spellings, variable};
-use crate::typed;
 use crate::v2_client::go_text;
 use crate::v3_client::{Credentials, Endpoint};
 use std::time::Duration;
@@ -107,7 +107,10 @@ impl Settings {
 
     pub(super) fn endpoint(&self, name: &str) -> Result<Endpoint> {
         let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {name:?}: {reason}"));
-        Ok(Endpoint { name: name.to_owned(), url: typed::endpoint(name, self.prefers_tls).map_err(invalid)? })
+        Ok(Endpoint {
+            name: name.to_owned(),
+            url: user_input::endpoint(name, self.prefers_tls).map_err(invalid)?,
+        })
     }
 }
 
@@ -172,7 +175,7 @@ pub(super) async fn endpoint_names(line: &Line, defaults: Defaults<'_>) -> Resul
     if list == LOCAL_TLS_ENDPOINTS {
         return Ok(vec![default_endpoint(&list).await.to_owned()]);
     }
-    let names: Vec<String> = typed::endpoint_names(&list).collect();
+    let names: Vec<String> = user_input::endpoint_names(&list).collect();
     if names.is_empty() {
         return Err(Error::new(BAD_CONNECTION, "--endpoints is empty"));
     }

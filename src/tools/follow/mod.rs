@@ -55,7 +55,9 @@ pub(super) struct Args {
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    Some(crate::typed::duration(text)?).filter(|time| !time.is_zero()).ok_or("it must be a time such as 30s")
+    Some(crate::text::user_input::duration(text)?)
+        .filter(|time| !time.is_zero())
+        .ok_or("it must be a time such as 30s")
 }
 
 /// `None` until the first keys have arrived.

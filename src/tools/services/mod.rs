@@ -28,7 +28,7 @@ pub(super) struct Args {
     #[arg(long, default_value = "/services")]
     prefix: Prefix,
     /// How far to look back in the history
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::typed::duration)]
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::text::user_input::duration)]
     since: Duration,
     /// Print one JSON document
     #[arg(long)]

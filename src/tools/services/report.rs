@@ -153,7 +153,7 @@ impl<'a> Report<'a> {
             let Sickness { since, reason } = Sickness::parse(value);
             let row = rows.entry(instance).or_default();
             row.state = State::Down;
-            row.since_ms = crate::typed::time(&since).ok().or(row.since_ms);
+            row.since_ms = crate::text::user_input::time(&since).ok().or(row.since_ms);
             row.reason = reason;
         }
         for (instance, value) in registered {

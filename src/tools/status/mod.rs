@@ -23,7 +23,7 @@ pub(super) struct Args {
     #[arg(long)]
     json: bool,
     /// How long a member may take to answer
-    #[arg(long, alias = "command-timeout", value_name = "TIME", default_value = "5s", value_parser = crate::typed::duration)]
+    #[arg(long, alias = "command-timeout", value_name = "TIME", default_value = "5s", value_parser = crate::text::user_input::duration)]
     timeout: Duration,
     #[command(flatten)]
     connection: ConnectionArgs,

@@ -19,7 +19,7 @@ pub(super) struct Cli {
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "simple")]
     pub write_out: String,
     /// How long to wait for a file that is in use; 0 means forever
-    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = crate::typed::duration)]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = crate::text::user_input::duration)]
     pub timeout: Duration,
 }
 

@@ -4,7 +4,7 @@
 use crate::discovery;
 use crate::member::core::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
-use crate::typed;
+use crate::text::user_input;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -297,7 +297,7 @@ fn retention(text: &str, in_revisions: bool) -> Result<Option<Retention>, &'stat
         Ok(count) if in_revisions => Ok((count > 0).then_some(Retention::Revisions(count))),
         Ok(hours) => Ok(time(Duration::from_secs(3600) * hours)),
         Err(_) if in_revisions => Err("use a number of revisions"),
-        Err(_) => typed::duration(text).map(time),
+        Err(_) => user_input::duration(text).map(time),
     }
 }
 
@@ -395,13 +395,13 @@ pub(super) fn number<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 pub(super) fn milliseconds(text: &str) -> Result<Duration, String> {
     number(text)
         .map(Duration::from_millis)
-        .or_else(|error| typed::duration(text).ok().filter(|time| !time.is_zero()).ok_or(error))
+        .or_else(|error| user_input::duration(text).ok().filter(|time| !time.is_zero()).ok_or(error))
 }
 
 /// A number of bytes, or a size with a unit.
 pub(super) fn size<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
     match number(text) {
-        Err(_) if text.trim().ends_with(char::is_alphabetic) => number(&typed::size(text)?.to_string()),
+        Err(_) if text.trim().ends_with(char::is_alphabetic) => number(&user_input::size(text)?.to_string()),
         number => number,
     }
 }

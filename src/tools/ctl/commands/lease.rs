@@ -66,7 +66,7 @@ fn print_encoded(printer: &mut Printer, reply: &Reply, rest: &str) -> Result {
 
 async fn grant(context: &Context<'_>) -> Result {
     let text = context.line.text(0)?;
-    let ttl = go::parse_int(text, 10).or_else(|why| crate::typed::ttl_seconds(text).ok_or(why));
+    let ttl = go::parse_int(text, 10).or_else(|why| crate::text::user_input::ttl_seconds(text).ok_or(why));
     let ttl = ttl.map_err(|why| Error::bad_args(format_args!("bad TTL ({why})")))?;
     let reply = context.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { ttl, id: 0 }).await;
     let (reply, mut printer) = (reply.map_err(|error| error.during("grant lease"))?, context.printer());

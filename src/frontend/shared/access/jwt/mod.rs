@@ -3,7 +3,7 @@
 mod es512;
 mod signatures;
 
-use crate::typed;
+use crate::text::user_input;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use openssl::bn::BigNumContext;
 use openssl::ec::{EcKey, PointConversionForm};
@@ -67,7 +67,7 @@ impl Jwt {
             option(name).map(read).transpose()
         };
         let ttl = option("ttl")
-            .map_or(Ok(DEFAULT_TTL), typed::duration)
+            .map_or(Ok(DEFAULT_TTL), user_input::duration)
             .map_err(|cause| format!("ttl: {cause}"))?;
         let (private, public) = (read("priv-key")?, read("pub-key")?);
         let signs = private.is_some();

@@ -277,7 +277,7 @@ pub(super) fn positive_duration(draft: &mut Draft, flag: &str, text: &str) -> Op
 
 /// Parses a duration. Released versions accept any value for these flags, so an invalid one is no error.
 fn duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
-    crate::typed::duration(text)
+    crate::text::user_input::duration(text)
         .inspect_err(|cause| draft.warnings.push(format!("-{flag} is ignored: {cause}")))
         .ok()
 }

@@ -5,7 +5,7 @@ use super::flag::Group::Healing;
 use super::flag::{DefaultValue, Flag, switch, text, valued};
 use crate::server::config::HttpUrl;
 use crate::server::config::cli::draft::{Draft, address, list, number};
-use crate::typed;
+use crate::text::user_input;
 use std::time::Duration;
 
 pub(super) static HEALING_FLAGS: &[Flag] = &[
@@ -141,7 +141,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
 fn seconds(text: &str) -> Result<Duration, String> {
     let time = match text.trim().parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => typed::duration(text).ok(),
+        Err(_) => user_input::duration(text).ok(),
     };
     time.filter(|time| !time.is_zero())
         .ok_or_else(|| "it must be a positive number of seconds, or a time such as 10min".to_owned())

@@ -189,9 +189,9 @@ settings! {
 mod tests {
     const FLAGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/flags.md");
     const SOURCES: [&str; 3] = [
-        include_str!("server/config/mod.rs"),
-        include_str!("server/config/builder.rs"),
-        include_str!("tls/config.rs"),
+        include_str!("../server/config/mod.rs"),
+        include_str!("../server/config/builder.rs"),
+        include_str!("../tls/config.rs"),
     ];
 
     pub(super) fn assert_exist(flag: &str, field: &str) {

@@ -1,5 +1,8 @@
 //! Text that a person reads. This module uses no other, so every module may use it.
 
+pub(crate) mod setting;
+pub(crate) mod user_input;
+
 use std::borrow::Cow;
 use std::error::Error;
 use std::iter::successors;
