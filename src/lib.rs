@@ -109,7 +109,6 @@
 #[macro_use]
 mod crash;
 
-mod boot_time;
 mod discovery;
 mod embed;
 mod frontend;

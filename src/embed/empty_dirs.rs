@@ -17,7 +17,7 @@ use super::error::Error;
 use super::operations::{Condition, Depth, Write};
 use super::types::Node;
 use super::{local, remote};
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use std::time::Duration;
 use tokio::time::timeout;
 

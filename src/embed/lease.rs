@@ -5,8 +5,8 @@ use super::error::Error;
 use super::operations::{Condition, TTL_MAX, Write};
 use super::release::release;
 use super::types::Node;
-use crate::boot_time::BootTime;
 use crate::net::backoff::Backoff;
+use crate::system::boot_time::BootTime;
 use std::time::Duration;
 use tokio::time::sleep_until;
 

@@ -4,7 +4,7 @@ use super::client::Client;
 use super::error::Error;
 use super::lease::Lease;
 use super::types::Node;
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use super::client::{Client, Connection};
 use super::error::Error;
 use super::types::Event;
 use super::{local, remote};
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use std::fmt;

@@ -1,9 +1,9 @@
 //! Leases that this process renews, and the keys of services.
 
 use super::call::Kind;
-use crate::boot_time::BootTime;
 use crate::net::backoff::Backoff;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::system::boot_time::BootTime;
 use bytes::Bytes;
 use prost::Message;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use super::call::LEASE;
 use super::client::Client;
 use super::types::{Lease, LeaseId};
-use crate::boot_time::BootTime;
 use crate::embed::error::Error;
 use crate::embed::release::release;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::system::boot_time::BootTime;
 use crate::v3_client::{self, Caller as _, Kind, Lost};
 use bytes::Bytes;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! sends orders as lines of JSON. The supervisor sends one byte if it stops the job at a deadline.
 //! Each side sees the end of the stream when the other one exits.
 
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,

@@ -3,8 +3,8 @@
 use super::channel::{Deadlines, Order, ToSupervisor};
 use super::supervisor;
 use super::witness::Witness;
-use crate::boot_time::BootTime;
 use crate::embed::Lost;
+use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::descendants;
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};

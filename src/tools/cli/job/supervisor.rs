@@ -5,7 +5,7 @@
 //! reach it, and prints from another thread.
 
 use super::channel::{Deadlines, Order, ToTool};
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::descendants::{self, Process};
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};

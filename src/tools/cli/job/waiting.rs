@@ -1,6 +1,6 @@
 //! What a command does while another process holds its lock.
 
-use crate::boot_time::BootTime;
+use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::flags::Parsed;

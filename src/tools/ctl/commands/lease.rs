@@ -1,7 +1,7 @@
 //! `lease`, and the renewal of the leases of `lock` and `elect`.
 
-use crate::boot_time::BootTime;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::system::boot_time::BootTime;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::{Cluster, Limited};
 use crate::tools::ctl::command::{Command, Context, MANY};

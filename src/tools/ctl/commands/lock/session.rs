@@ -1,10 +1,10 @@
 //! The lease of a lock, and the keys that it keeps alive.
 
 use super::queue;
-use crate::boot_time::BootTime;
 use crate::embed::Lost;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
+use crate::system::boot_time::BootTime;
 use crate::tools::cli::job::{HeldLock, RENEWALS_PER_TTL};
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::commands::{lease, watch};

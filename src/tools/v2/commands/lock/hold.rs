@@ -1,7 +1,7 @@
 //! Runs a command while this process owns a key.
 
-use crate::boot_time::BootTime;
 use crate::embed::{Client, Lease, Lost};
+use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_stderr};
 use crate::tools::cli::job::{self, HeldLock, Job, Outcome, RENEWALS_PER_TTL, options};

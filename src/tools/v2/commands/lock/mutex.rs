@@ -5,10 +5,10 @@
 
 use super::hold::{hold, release, warn_of_rival};
 use super::retry::{KEY_NOT_FOUND, NOT_A_DIRECTORY, RETRY, TTL, connect, retry, ttl};
-use crate::boot_time::BootTime;
 use crate::embed::{self, Lease};
 use crate::net::backoff::Backoff;
 use crate::store::is_clean_path;
+use crate::system::boot_time::BootTime;
 use crate::text::{printable, quoted};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::job::options::{AT_LEAST, AT_LEAST_MARKER, BUSY_EXIT_CODE, WAIT, WAIT_BACKGROUND};

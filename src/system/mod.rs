@@ -2,6 +2,8 @@
 //!
 //! Code that reads `/proc` and `/sys` needs nothing here, because it expects missing files.
 
+pub(crate) mod boot_time;
+
 pub(crate) use calls::*;
 
 #[cfg(target_os = "linux")]
