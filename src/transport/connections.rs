@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -25,11 +24,17 @@ use super::shared::lock;
 use crate::limits::network;
 use crate::tls::{RemoteCertificate, Socket};
 
+/// Only the first of these happens to a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    UsedByMember,
+    Replaced,
+}
+
 /// The state of a connection that the handlers of its requests share.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectionState {
-    /// Whether a verified member has used the connection.
-    used_by_member: Arc<AtomicBool>,
+    outcome: Arc<OnceLock<Outcome>>,
     /// Random bytes. A caller signs them with its requests, so that these are valid on this connection
     /// only.
     pub(super) challenge: Challenge,
@@ -41,15 +46,21 @@ pub(super) struct ConnectionState {
 
 impl ConnectionState {
     fn new(turns: Arc<Semaphore>) -> Self {
-        Self { used_by_member: Arc::default(), challenge: rand::random(), certificate: None, turns }
+        Self { outcome: Arc::default(), challenge: rand::random(), certificate: None, turns }
     }
 
-    pub(super) fn set_used_by_member(&self) {
-        self.used_by_member.store(true, Ordering::Relaxed);
+    /// Keeps the connection open for a verified member. Returns false if it is already being closed.
+    #[must_use]
+    pub(super) fn claim_for_member(&self) -> bool {
+        self.settle(Outcome::UsedByMember)
+    }
+
+    fn settle(&self, outcome: Outcome) -> bool {
+        *self.outcome.get_or_init(|| outcome) == outcome
     }
 
     fn is_used_by_member(&self) -> bool {
-        self.used_by_member.load(Ordering::Relaxed)
+        self.outcome.get() == Some(&Outcome::UsedByMember)
     }
 }
 
@@ -92,9 +103,11 @@ impl Connections {
     pub(super) fn add(self: &Arc<Self>, address: IpAddr) -> Option<Connection> {
         let network = network(address);
         let mut open = lock(&self.open);
-        if open.by_number.len() >= self.max {
+        while open.by_number.len() >= self.max {
             let replaced = open.to_replace(network)?;
-            open.by_number.remove(&replaced);
+            if open.by_number[&replaced].state.settle(Outcome::Replaced) {
+                open.by_number.remove(&replaced);
+            }
         }
         let number = open.next_number;
         open.next_number += 1;
@@ -226,7 +239,7 @@ mod tests {
         let is_open =
             |connection: &Connection| lock(&connections.open).by_number.contains_key(&connection.number);
         let member = connections.add(address("10.0.0.1")).unwrap();
-        member.state.set_used_by_member();
+        assert!(member.state.claim_for_member());
         let other = connections.add(address("10.0.0.2")).unwrap();
         let flood: Vec<_> =
             (1..=50).map(|host| connections.add(address(&format!("2001:db8::{host:x}"))).unwrap()).collect();
@@ -241,10 +254,18 @@ mod tests {
     }
 
     #[test]
+    fn a_member_cannot_claim_a_replaced_connection() {
+        let connections = Connections::new(1);
+        let [replaced, next] = [1, 2].map(|host| connections.add([10, 0, 0, host].into()).unwrap());
+        assert!(!replaced.state.claim_for_member());
+        assert!(next.state.claim_for_member());
+    }
+
+    #[test]
     fn connections_used_by_members_are_not_closed() {
         let connections = Connections::new(1);
         let member = connections.add([10, 0, 0, 1].into()).unwrap();
-        member.state.set_used_by_member();
+        assert!(member.state.claim_for_member());
         assert!(connections.add([10, 0, 0, 2].into()).is_none());
         drop(member);
         assert!(connections.add([10, 0, 0, 2].into()).is_some());

@@ -152,8 +152,9 @@ pub(super) async fn require_member(
     next: Next,
 ) -> axum::response::Response {
     match inbound.authenticate(request.headers(), address, &connection).await {
+        // If an accepted stream ends, the caller also gives up its other connection.
+        Ok(_) if !connection.claim_for_member() => Status::unavailable("too many connections").into_http(),
         Ok(caller) => {
-            connection.set_used_by_member();
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
