@@ -119,6 +119,10 @@ mod limits;
 mod logging;
 mod member;
 mod net;
+#[cfg(test)]
+#[path = "../tests/support/process.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with the integration tests")]
+mod process;
 mod proto;
 mod server;
 mod storage;

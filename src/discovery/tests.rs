@@ -327,7 +327,7 @@ fn empty(status: u16) -> (u16, String) {
 #[tokio::test]
 async fn joining_fails_if_the_service_is_unreachable() {
     let timing = Timing { first_contact: Duration::from_millis(300), ..fast() };
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let closed = format!("127.0.0.1:{}", crate::process::free_port());
     let error = join_with(&request(format!("http://{closed}/v2/keys/t")), timing, || ()).await.unwrap_err();
     assert!(
         matches!(&error, DiscoveryError::Unreachable { reason, .. } if reason.contains("refused")),

@@ -62,14 +62,13 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// ```
 /// use quorate::{Config, Server};
 ///
-/// # fn free_port() -> std::io::Result<u16> {
-/// #     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-/// # }
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let dir = tempfile::tempdir()?;
 /// # let dir = dir.path();
-/// # let ports = [free_port()?, free_port()?, free_port()?];
+/// # // Below the ephemeral ports, which any other socket may take at any time.
+/// # let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
+/// # let ports: Vec<u16> = (21_900..22_000).filter(is_free).take(3).collect();
 /// let cluster = [
 ///     ("n1", ("127.0.0.1", ports[0])),
 ///     ("n2", ("127.0.0.1", ports[1])),

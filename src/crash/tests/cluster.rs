@@ -4,7 +4,7 @@
 use super::super::DIR_VARIABLE;
 use super::http::{Connection, Response};
 use super::load::Load;
-use super::process::{KILL_WITH_THREAD, Process, flags, free_port};
+use crate::process::{KILL_WITH_THREAD, Process, flags, free_port};
 use crate::wait::wait_until;
 use rustix::process::Signal;
 use std::fs;

@@ -11,8 +11,6 @@ mod http;
 #[path = "../../../tests/support/load.rs"]
 mod load;
 mod points;
-#[path = "../../../tests/support/process.rs"]
-mod process;
 mod scenarios;
 
 use crate::server::config::{Invocation, parse};

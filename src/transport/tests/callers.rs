@@ -38,7 +38,7 @@ async fn a_handshake_cannot_be_used_on_another_connection() {
 /// A member whose key is recorded, and that has moved from a closed port.
 async fn moved_member(b: &Member) -> Member {
     let a = Member::start(0xa).await;
-    let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let vacant = free_address();
     lock(&b.recorder.incarnations).insert(0xa, a.identity().key.fingerprint());
     b.transport.set_peers(BTreeMap::from([(0xa, vec![format!("http://{vacant}")])]));
     a.set_peers(&[(0xb, b)]);
@@ -84,7 +84,7 @@ pub(super) async fn forward(to: SocketAddr, delay: Duration) -> String {
 async fn another_host_cannot_forward_the_answers_of_a_member() {
     let (mut a, b) = (Member::start(0xa).await, Member::start(0xb).await);
     lock(&a.recorder.incarnations).insert(0xb, b.identity().key.fingerprint());
-    let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let vacant = free_address();
     a.transport.set_peers(BTreeMap::from([(0xb, vec![format!("http://{vacant}")])]));
     let other_host = forward(b.address, Duration::ZERO).await;
     a.transport.set_hints(BTreeMap::from([(0xb, vec![other_host.clone()])]));
@@ -199,7 +199,7 @@ async fn impostors_that_disconnect_early_cannot_lock_out_a_member() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine: tests/run timed"]
 async fn timed_the_default_timeouts_suffice_during_a_flood_of_impostors() {
-    let start = |id| Member::start_with(CLUSTER, id, "127.0.0.1:0", TransportConfig::default());
+    let start = async |id| Member::start_with(CLUSTER, id, &free_address(), TransportConfig::default()).await;
     let (mut a, b) = (start(0xa).await, start(0xb).await);
     let relay_url = forward(a.address, Duration::from_millis(50)).await;
     b.transport.set_peers(BTreeMap::from([(0xa, vec![relay_url])]));

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_callers_get_the_reason() {
     let mut b = Member::start(0xb).await;
-    let other_cluster = Member::start_with(0xc2, 0xa, "127.0.0.1:0", long_timeouts()).await;
+    let other_cluster = Member::start_with(0xc2, 0xa, &free_address(), long_timeouts()).await;
     other_cluster.set_peers(&[(0xb, &b)]);
     other_cluster
         .expect_error(0xb, "the address of member b of cluster c1, not of member b of cluster c2")
@@ -44,7 +44,7 @@ async fn a_removed_member_is_disconnected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_data_does_not_affect_other_connections() {
     let config = TransportConfig { head_timeout: Duration::from_millis(300), ..long_timeouts() };
-    let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
+    let mut b = Member::start_with(CLUSTER, 0xb, &free_address(), config).await;
     let mut a = Member::start(0xa).await;
     connect(&mut a, &mut b).await;
 
@@ -72,7 +72,7 @@ async fn invalid_data_does_not_affect_other_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_frames_do_not_affect_other_connections() {
     let config = TransportConfig { message_bytes: 1 << 20, ..long_timeouts() };
-    let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
+    let mut b = Member::start_with(CLUSTER, 0xb, &free_address(), config).await;
     let mut a = Member::start(0xa).await;
     connect(&mut a, &mut b).await;
 
@@ -114,7 +114,7 @@ impl<S: futures_util::Stream> ChainPending for S {}
 #[tokio::test(flavor = "multi_thread")]
 async fn other_hosts_cannot_lock_out_members_by_opening_connections() {
     let config = TransportConfig { connections: 4, ..long_timeouts() };
-    let mut b = Member::start_with(CLUSTER, 0xb, "127.0.0.1:0", config).await;
+    let mut b = Member::start_with(CLUSTER, 0xb, &free_address(), config).await;
     let mut a = Member::start(0xa).await;
     connect(&mut a, &mut b).await;
     let mut other_hosts = Vec::new();

@@ -112,12 +112,12 @@ async fn timed_a_member_reconnects_at_once_after_a_long_outage() {
 #[ignore = "needs an idle machine: tests/run timed"]
 async fn timed_an_incoming_stream_ends_the_backoff() {
     let config = TransportConfig { backoff_max: Duration::from_secs(60), ..long_timeouts() };
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
-    let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let mut a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
+    let vacant = free_address();
     a.transport.set_peers(BTreeMap::from([(0xb, vec![format!("http://{vacant}")])]));
     // The pause after the seventh failure takes at least 1.6 s.
     eventually("seven failures", async || a.transport.peer_stats()[&0xb].failures >= 7).await;
-    let b = Member::start_with(CLUSTER, 0xb, &vacant.to_string(), long_timeouts()).await;
+    let b = Member::start_with(CLUSTER, 0xb, &vacant, long_timeouts()).await;
     b.set_peers(&[(0xa, &a)]);
     let start = Instant::now();
     a.expect(Event::Connected(0xb)).await;
@@ -127,7 +127,7 @@ async fn timed_an_incoming_stream_ends_the_backoff() {
 #[tokio::test(flavor = "multi_thread")]
 async fn addresses_are_tried_in_turn_and_can_change() {
     let (mut a, mut b) = (Member::start(0xa).await, Member::start(0xb).await);
-    let vacant = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let vacant = free_address();
     b.set_peers(&[(0xa, &a)]);
     let urls =
         ["not a url".to_owned(), "https://127.0.0.1:1".to_owned(), format!("http://{vacant}"), b.url()];
@@ -149,7 +149,7 @@ async fn addresses_are_tried_in_turn_and_can_change() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overflow_is_reported_once() {
     let config = TransportConfig { queue_bytes: 1 << 20, ..long_timeouts() };
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let mut a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
     let mut b = Member::start(0xb).await;
     connect(&mut a, &mut b).await;
     let message = Bytes::from(vec![1; 300 << 10]);
@@ -166,7 +166,7 @@ async fn the_handshake_times_out_if_the_peer_does_not_answer() {
     // Accepts connections, but never answers.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = TransportConfig { handshake_timeout: Duration::from_millis(100), ..long_timeouts() };
-    let a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
     let url = format!("http://{}", listener.local_addr().unwrap());
     a.transport.set_peers(BTreeMap::from([(0xb, vec![url])]));
     a.expect_error(0xb, "does not answer").await;
@@ -204,7 +204,7 @@ async fn cut_link(while_connected: impl AsyncFnOnce(&mut Member)) -> Duration {
         ping_timeout: Duration::from_millis(200),
         ..long_timeouts()
     };
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let mut a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
     let b = Member::start(0xb).await;
     b.set_peers(&[(0xa, &a)]);
     let (address, relay, _kept) = relay(b.address).await;
@@ -248,7 +248,7 @@ async fn the_peer_port_also_serves_http1() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_sends_the_queue_and_closes_everything() {
     let config = TransportConfig { shutdown_deadline: HANG, ..long_timeouts() };
-    shut_down(Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await).await;
+    shut_down(Member::start_with(CLUSTER, 0xa, &free_address(), config).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,6 +32,11 @@ use crate::wait::{HANG, eventually, wait_for};
 
 const CLUSTER: u64 = 0xc1;
 
+/// No other socket gets this address, even while nothing listens there.
+fn free_address() -> String {
+    format!("127.0.0.1:{}", crate::process::free_port())
+}
+
 /// None of these timeouts ends a wait: the test fails as a hang first.
 fn long_timeouts() -> TransportConfig {
     let long = HANG * 2;
@@ -178,7 +183,7 @@ struct Member {
 
 impl Member {
     async fn start(id: u64) -> Self {
-        Self::start_with(CLUSTER, id, "127.0.0.1:0", long_timeouts()).await
+        Self::start_with(CLUSTER, id, &free_address(), long_timeouts()).await
     }
 
     async fn start_with(cluster_id: u64, member_id: u64, address: &str, config: TransportConfig) -> Self {

@@ -76,7 +76,7 @@ async fn sender_to(peer: impl peer_server::Peer, snapshot_stall: Duration) -> Me
     });
 
     let config = TransportConfig { snapshot_stall, ..long_timeouts() };
-    let mut a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let mut a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
     a.transport.set_peers(BTreeMap::from([(0xb, vec![url])]));
     a.expect(Event::Connected(0xb)).await;
     a

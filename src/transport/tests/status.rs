@@ -25,7 +25,7 @@ async fn only_a_member_gets_the_status() {
 #[tokio::test]
 async fn the_question_to_a_silent_peer_ends() {
     let config = TransportConfig { handshake_timeout: Duration::from_millis(100), ..long_timeouts() };
-    let a = Member::start_with(CLUSTER, 0xa, "127.0.0.1:0", config).await;
+    let a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     a.transport.set_peers([(0xb, vec![format!("http://{}", silent.local_addr().unwrap())])].into());
     let reason = a.transport.status_of(0xb).await.unwrap_err();

@@ -34,7 +34,7 @@ async fn members_connect_with_tls() {
     let ca = Authority::new(temp.path(), "ca");
     ca.issue("a", 1, &["127.0.0.1"]);
     ca.issue("b", 2, &["127.0.0.2"]);
-    let mut a = start(0xa, "127.0.0.1:0", temp.path(), "a").await;
+    let mut a = start(0xa, &free_address(), temp.path(), "a").await;
     let mut b = start(0xb, "127.0.0.2:0", temp.path(), "b").await;
     connect(&mut a, &mut b).await;
     a.transport.send(0xb, raft([numbered(1)]));
@@ -60,7 +60,7 @@ async fn a_certificate_is_only_valid_for_its_member() {
     ca.issue("a", 1, &["127.0.0.1"]);
     ca.issue("b", 2, &["127.0.0.2"]);
     ca.issue("c", 3, &["127.0.0.3"]);
-    let a = start(0xa, "127.0.0.1:0", temp.path(), "a").await;
+    let a = start(0xa, &free_address(), temp.path(), "a").await;
     // Member b has the certificate of another member.
     let mut b = start(0xb, "127.0.0.2:0", temp.path(), "c").await;
     a.set_peers(&[(0xb, &b)]);
@@ -76,8 +76,8 @@ async fn a_member_connects_although_each_handshake_exceeds_the_timeout() {
     Authority::new(temp.path(), "ca").issue("both", 1, &["127.0.0.1"]);
     let connect_timeout = Duration::from_millis(100);
     let config = TransportConfig { connect_timeout, ..long_timeouts() };
-    let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "both", config).await;
-    let b = start(0xb, "127.0.0.1:0", temp.path(), "both").await;
+    let mut a = start_with(0xa, &free_address(), temp.path(), "both", config).await;
+    let b = start(0xb, &free_address(), temp.path(), "both").await;
     let slow_url = callers::forward(b.address, connect_timeout * 4).await.replace("http:", "https:");
     b.set_peers(&[(0xa, &a)]);
     a.transport.set_peers(BTreeMap::from([(0xb, vec![slow_url])]));
@@ -110,13 +110,13 @@ async fn connections_are_renewed_without_a_lost_message() {
     ca.issue("b", 2, &["127.0.0.2"]);
     let second = Duration::from_secs(1);
     let config = TransportConfig { renewal_interval: second / 10, ..long_timeouts() };
-    let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "a", config).await;
+    let mut a = start_with(0xa, &free_address(), temp.path(), "a", config).await;
     let mut b = start(0xb, "127.0.0.2:0", temp.path(), "b").await;
     connect(&mut a, &mut b).await;
     expect_renewals(&mut a, &mut b, 5).await;
 
     let config = TransportConfig { reload_delay: second / 10, ..long_timeouts() };
-    let mut a = start_with(0xa, "127.0.0.1:0", temp.path(), "a", config).await;
+    let mut a = start_with(0xa, &free_address(), temp.path(), "a", config).await;
     connect(&mut a, &mut b).await;
     ca.issue("a", 3, &["127.0.0.1"]);
     let tls = a.transport.0.shared.config.tls.clone().unwrap();
