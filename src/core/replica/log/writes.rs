@@ -200,3 +200,45 @@ impl Writes {
         self.installing.take_if(|(write, _)| *write <= number).map(|(_, index)| index)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft::eraftpb::Entry;
+
+    /// Issues a write of this many bytes, whose commit index is its number.
+    fn issue(writes: &mut Writes, number: u64, bytes: u64) {
+        let entries = vec![Entry { data: vec![0; bytes as usize].into(), ..Entry::default() }];
+        let hard_state = Some(HardState { commit: number, ..HardState::default() });
+        writes.on_issued(&LogWrite { number, install: None, entries, hard_state, sync: true });
+    }
+
+    #[test]
+    fn each_write_counts_until_it_is_on_disk() {
+        let mut writes = Writes::new(&HardState::default());
+        for number in 1..=3 {
+            issue(&mut writes, number, UNWRITTEN_BYTES_MAX / 2);
+        }
+        writes.presume_persisted();
+        for (number, is_full, may_campaign) in [(1, true, false), (2, false, false), (3, false, true)] {
+            assert!(writes.has_sync_upto(number));
+            writes.on_persisted(number);
+            assert!(!writes.has_sync_upto(number));
+            assert_eq!(writes.durable_commit(), number);
+            assert_eq!((writes.is_full(), writes.may_campaign()), (is_full, may_campaign), "write {number}");
+        }
+    }
+
+    #[test]
+    fn a_membership_change_overtakes_only_a_stuck_disk_of_a_member_that_cannot_campaign() {
+        let mut writes = Writes::new(&HardState::default());
+        issue(&mut writes, 1, 0);
+        assert!(!writes.may_apply(1, DiskHealth::Stalled));
+        writes.presume_persisted();
+        assert!(writes.may_apply(1, DiskHealth::Stalled) && !writes.may_apply(1, DiskHealth::Slow));
+        issue(&mut writes, 2, 0);
+        assert!(!writes.may_apply(2, DiskHealth::Stalled), "it may campaign after the first write");
+        writes.on_persisted(2);
+        assert!(writes.may_apply(2, DiskHealth::Normal));
+    }
+}

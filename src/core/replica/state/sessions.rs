@@ -138,6 +138,22 @@ mod tests {
     }
 
     #[test]
+    fn a_moving_floor_keeps_the_applied_numbers() {
+        let mut sessions = Sessions::default();
+        sessions.open(7, 3, 1);
+        assert!(sessions.admit(7, 6));
+        // The second batch is a late copy.
+        for floor in [5, 4] {
+            sessions.open(7, floor, 2);
+            assert_eq!(
+                [4, 5, 6, 7].map(|number| sessions.has_applied(7, number)),
+                [true, false, true, false]
+            );
+        }
+        assert!(!sessions.has_applied(8, 0));
+    }
+
+    #[test]
     fn sessions_are_restored_from_records() {
         let mut sessions = Sessions::default();
         sessions.open(7, 5, 1);

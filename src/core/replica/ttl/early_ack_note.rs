@@ -85,6 +85,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_newer_ping_of_the_present_term_withdraws_a_note() {
+        for (leads_term, sent_micros, is_open) in
+            [(5, 101, false), (5, 100, true), (4, 101, true), (0, 101, true)]
+        {
+            let mut note = EarlyAckNote { has_open_early_acks: true, newest: (5, 100) };
+            assert!(!note.on_leader_ping(5, 1, &Ping { leads_term, sent_micros, ..Ping::default() }));
+            assert_eq!(note.has_open_early_acks(), is_open, "term {leads_term} at {sent_micros}");
+        }
+    }
+
+    #[test]
+    fn a_report_from_the_term_of_the_election_withdraws_no_note() {
+        let mut candidate = EarlyAckNote { has_open_early_acks: true, newest: (5, 100) };
+        let mut vote = Message { term: 7, ..Message::default() };
+        EarlyAckNote { has_open_early_acks: false, newest: (7, 1) }.add_to_vote(&mut vote);
+        candidate.on_vote(&vote);
+        assert!(candidate.has_open_early_acks());
+    }
+
+    #[test]
     fn the_newest_report_among_the_voters_decides() {
         let open = |newest| EarlyAckNote { has_open_early_acks: true, newest };
         let settled = |newest| EarlyAckNote { has_open_early_acks: false, newest };

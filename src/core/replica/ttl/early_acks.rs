@@ -257,3 +257,35 @@ fn renewable(state: &State, request: &Request) -> Option<Lease> {
     let Some(Body::WriteV3(write)) = &request.body else { return None };
     state.store.lease_renewed_by(&state.with_current_rights(write.clone()).ok()?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Lease = Lease { id: 5, ttl: 10, deadline: ClusterTime(10_000), restarts: 0 };
+
+    #[test]
+    fn a_lease_needs_two_unused_restarts() {
+        assert_eq!(
+            [0, 1, 2, 3].map(|restarts| can_be_restarted(&Lease { restarts, ..LEASE })),
+            [true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn an_earlier_renewal_protects_a_lease_from_an_expiry_until_its_own_deadline() {
+        for (renewed_ttl, time_ms, expire_limit, is_spared) in [
+            (10, 15_000, 1, true),
+            (10, 15_001, 1, false),
+            (10, 15_001, 0, true),
+            // The renewal was for an earlier lease with the same id.
+            (11, 10_000, 1, true),
+            (11, 10_001, 1, false),
+        ] {
+            let mut acks = EarlyAcks::default();
+            acks.renewed_until.insert((LEASE.id, renewed_ttl), ClusterTime(15_000));
+            acks.on_proposed(7, &Entry { time_ms, expire_limit, ..Entry::default() });
+            assert_eq!(acks.last_expiry.spares(&LEASE), is_spared, "{renewed_ttl} {time_ms} {expire_limit}");
+        }
+    }
+}

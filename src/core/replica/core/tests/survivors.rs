@@ -83,7 +83,11 @@ fn survey(member: &mut Replica, reports: Vec<(u64, Report)>, complete: bool) {
 fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
     let (_, mut disowning) = stranded(4, 10);
     disowning.membership.as_mut().unwrap().removed.push(1);
+    let suspended = Report { participates: false, is_stranded: false, ..stranded(4, 11).1 };
+    let abstaining = Report { abstains: true, ..stranded(2, 10).1 };
     for (id, index, reports, expected) in [
+        (1, 10, vec![(4, suspended)], Ok(2)),
+        (1, 10, vec![(2, abstaining)], Ok(2)),
         (1, 10, vec![], Ok(3)),
         (1, 10, vec![stranded(4, 10)], Ok(2)),
         (4, 11, vec![stranded(1, 10)], Ok(2)),
@@ -111,6 +115,96 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
 }
 
 #[test]
+fn an_election_needs_a_candidate_that_votes_and_a_majority_of_its_voters() {
+    // Only member 1 knows the voters, so only it can campaign.
+    for (voters, answering, abstains, expected) in [
+        (1..=5, 3, false, true),
+        (1..=5, 2, false, false),
+        (1..=4, 2, false, false),
+        (1..=3, 3, true, false),
+        (2..=4, 3, false, false),
+    ] {
+        let (mut candidate, voter) = (Report { abstains, ..stranded(1, 10).1 }, Report::default());
+        candidate.membership.as_mut().unwrap().voters = voters.clone().collect();
+        let reports = (2..=answering).map(|id| (id, &voter)).chain([(1, &candidate)]).collect();
+        assert_eq!(survivors::can_elect(&reports), expected, "{answering} of {voters:?}");
+    }
+}
+
+/// Passes a message of member 2 to member 1, and returns whether that has voted for it.
+fn receive(member: &mut Replica, msg_type: MessageType) -> bool {
+    let messages =
+        vec![Message { msg_type, from: 2, to: 1, term: 3, index: 10, log_term: 2, ..Message::default() }];
+    member.step(NOW, Input::Frame { from: 2, messages, forwarded: vec![], leader_status: None });
+    member.flush(NOW).unwrap();
+    member.node.raft().vote == 2
+}
+
+fn tick(member: &mut Replica, ticks: u32) {
+    for _ in 0..ticks {
+        member.step(NOW, Input::Tick);
+        member.flush(NOW).unwrap();
+    }
+}
+
+#[test]
+fn a_stranded_member_votes_after_a_survey_that_the_candidate_has_answered_or_two_timeouts() {
+    for (reports, ticks, votes) in [
+        (vec![stranded(2, 10)], 0, true),
+        (vec![stranded(3, 10)], 0, false),
+        (vec![], 19, false),
+        (vec![], 20, true),
+    ] {
+        let mut member = member(1, 10);
+        tick(&mut member, 25);
+        assert!(!receive(&mut member, MessageType::MsgRequestVote));
+        survey(&mut member, reports, true);
+        tick(&mut member, ticks);
+        assert_eq!(receive(&mut member, MessageType::MsgRequestVote), votes, "after {ticks} ticks");
+    }
+}
+
+#[test]
+fn only_a_complete_survey_without_a_quorum_strands_a_member_that_has_lost_its_leader() {
+    for (case, ticks, reports, complete, is_stranded) in [
+        ("alone", 60, vec![], true, true),
+        ("more answers may come", 60, vec![], false, false),
+        ("a quorum", 60, vec![stranded(3, 10)], true, false),
+        ("a leader", 0, vec![], true, false),
+    ] {
+        let mut member = member(1, 10);
+        receive(&mut member, MessageType::MsgHeartbeat);
+        tick(&mut member, ticks);
+        survey(&mut member, reports, complete);
+        assert_eq!(member.report().is_stranded, is_stranded, "{case}");
+    }
+}
+
+#[test]
+fn a_recovery_counts_only_from_a_known_data_directory_that_does_not_list_this_member() {
+    for (incarnation, has_returned, gives_way) in [(4, false, true), (0, false, false), (4, true, false)] {
+        let (mut state, (_, mut report)) = (state_at(10), recovered(4));
+        std::sync::Arc::make_mut(&mut state.members).get_mut(&4).unwrap().incarnation = incarnation;
+        if has_returned {
+            report.membership = stranded(4, 10).1.membership;
+        }
+        let mut member = member_with(1, state);
+        survey(&mut member, vec![(4, report)], true);
+        assert_eq!(member.participation() == SUPERSEDED, gives_way, "{incarnation} {has_returned}");
+    }
+}
+
+#[test]
+fn only_a_recovery_without_an_invitation_suspends_a_member_that_has_a_leader() {
+    for invites in [true, false] {
+        let mut member = member(1, 10);
+        receive(&mut member, MessageType::MsgHeartbeat);
+        survey(&mut member, vec![(4, survivor(4, invites).report())], true);
+        assert_eq!(member.participation() == Participation::Full, invites);
+    }
+}
+
+#[test]
 fn the_only_member_may_continue_alone_if_strangers_have_suspended_it() {
     let mut state = state_at(10);
     std::sync::Arc::make_mut(&mut state.members).retain(|id, _| *id == 1);
@@ -124,7 +218,9 @@ fn the_only_member_may_continue_alone_if_strangers_have_suspended_it() {
 #[test]
 fn a_member_gives_way_only_if_nobody_expects_a_leader() {
     let abstaining = (2, Report { abstains: true, ..electing(2).1 });
+    let newcomer = (2, Report { membership: recovered(4).1.membership, ..electing(2).1 });
     for (case, reports, complete, gives_way, disputes) in [
+        ("a leader of the recovered cluster", vec![recovered(4), newcomer], true, true, false),
         ("alone", vec![recovered(4)], true, true, false),
         ("a stranded quorum", vec![recovered(4), stranded(2, 10)], true, true, false),
         ("more answers may come", vec![recovered(4)], false, false, false),
