@@ -119,6 +119,8 @@ impl Trio {
             };
             let mut state = State::founding(7, infos(), LIMITS);
             state.store.start_v3();
+            // Without a version, writes would wait for the members' announcements.
+            state.enabled_version = 1;
             let recovered = Recovered {
                 state,
                 base: LogPosition::FOUNDING,

@@ -85,7 +85,6 @@ impl Replica {
         // These parts look at the recovered data before the node takes it.
         let log = Log::new(&config, &recovered.hard_state);
         let ttl = Ttl::new(&recovered, now);
-        let membership = Reconfiguration::new(&recovered);
         let participant = Participant::new(config.id, &recovered, &mut effects);
         let mut node = RaftNode::new(config, recovered)?;
 
@@ -101,7 +100,7 @@ impl Replica {
             node,
             log,
             ttl,
-            membership,
+            membership: Reconfiguration::default(),
             participant,
             rng,
             effects,

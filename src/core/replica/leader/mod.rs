@@ -4,12 +4,13 @@
 //! with it: the other members send their requests again, and this member still has its own in `requests`.
 //!
 //! A leader is *ready* when it has applied the first entry of its term, and so all earlier entries. Until
-//! then, it only queues requests.
+//! then, it only queues requests. In a new cluster, they also wait for the `bootstrap`.
 //!
 //! `proposal_queue` holds the requests, `propose` turns them into entries, and `proposed` remembers what
 //! those entries change. `status` reports to the followers. The folders `replication`, `handover`,
 //! `membership` and `ttl` have the other parts of a leader.
 
+mod bootstrap;
 pub(crate) mod parts;
 pub(crate) mod proposal_queue;
 mod propose;
@@ -19,6 +20,7 @@ mod status;
 use crate::proto::command::Batch;
 use crate::proto::peer::{Outlook, RequestNumbers};
 use crate::replica::handover::Handover;
+use crate::replica::leader::bootstrap::Bootstrap;
 use crate::replica::leader::parts::Parts;
 use crate::replica::leader::proposal_queue::{ProposalQueue, QUEUE_BYTES_MAX};
 use crate::replica::leader::propose::Proposer;
@@ -34,6 +36,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Leader {
     term: u64,
+    bootstrap: Bootstrap,
     queue: ProposalQueue,
     changes: ChangeQueue,
     proposed: Proposed,
@@ -48,6 +51,7 @@ impl Leader {
     pub(crate) fn new(node: &RaftNode, previous: Option<&Outlook>) -> Self {
         Self {
             term: node.status().term,
+            bootstrap: Bootstrap::default(),
             queue: ProposalQueue::default(),
             changes: ChangeQueue::new(node, previous),
             proposed: Proposed::default(),
@@ -182,7 +186,7 @@ impl Leader {
         if !parts.has_room_for_entries() {
             return None;
         }
-        let Self { queue, proposed, replication, lessor, .. } = self;
-        Some(Proposer { parts, queue, proposed, replication, lessor: lessor.as_mut()?, now })
+        let Self { bootstrap, queue, proposed, replication, lessor, .. } = self;
+        Some(Proposer { parts, bootstrap, queue, proposed, replication, lessor: lessor.as_mut()?, now })
     }
 }

@@ -8,6 +8,7 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry};
 use crate::replica::admission::capacity::LowSpace;
 use crate::replica::failure::Failure;
+use crate::replica::leader::bootstrap::{self, Bootstrap};
 use crate::replica::leader::parts::Parts;
 use crate::replica::leader::proposal_queue::{ENTRY_BYTES_MAX, ProposalQueue};
 use crate::replica::leader::proposed::Proposed;
@@ -39,6 +40,7 @@ const LEASES_PER_ENTRY: usize = 1 << 14;
 /// down. The members then send their requests again.
 pub(super) struct Proposer<'a, 'p> {
     pub(super) parts: &'a mut Parts<'p>,
+    pub(super) bootstrap: &'a mut Bootstrap,
     pub(super) queue: &'a mut ProposalQueue,
     pub(super) proposed: &'a mut Proposed,
     pub(super) replication: &'a mut Replication,
@@ -50,7 +52,7 @@ impl Proposer<'_, '_> {
     /// Proposes everything that is due. The queued requests normally share one entry.
     pub(super) fn propose(&mut self) {
         if let Some(announcements) =
-            self.parts.membership.announcements_for_absent(self.parts.node, self.parts.peers)
+            self.bootstrap.announcements_for_absent(self.parts.node, self.parts.peers)
         {
             self.propose_own(announcements);
         }
@@ -72,6 +74,9 @@ impl Proposer<'_, '_> {
 
     /// When [`Self::propose`] has work, even if no request arrives.
     pub(super) fn wake_at(&self) -> Option<Duration> {
+        if bootstrap::is_pending(self.parts.node) {
+            return None;
+        }
         let can_take = self.queue.has_urgent() || self.parts.room_in_window() > 0;
         let takes_queued = can_take && !self.parts.log.should_batch(self.parts.node, self.now);
         let queued = if takes_queued { self.queue.wake_at() } else { None };
@@ -97,7 +102,8 @@ impl Proposer<'_, '_> {
 
     fn next_expiry(&self) -> Option<Duration> {
         let due = self.lessor.next_expiry(self.parts.node)?;
-        (self.alarm() != Some(AlarmKind::Corrupt)).then_some(due)
+        // An expiry must not overtake the renewals that wait for the bootstrap.
+        (self.alarm() != Some(AlarmKind::Corrupt) && !bootstrap::is_pending(self.parts.node)).then_some(due)
     }
 
     fn must_start_v3(&self) -> bool {
@@ -138,6 +144,10 @@ impl Proposer<'_, '_> {
 
     /// Proposes the queued requests that the window allows. Returns whether another entry may follow.
     fn propose_queued(&mut self, expires: bool) -> bool {
+        if bootstrap::is_pending(self.parts.node) {
+            let announcements = self.queue.take_ahead(|body| matches!(body, Body::Announce(_)));
+            return announcements.is_empty() || self.propose_entry(announcements, 0);
+        }
         while !self.queue.is_empty() {
             // Urgent requests must not keep the window closed for all others.
             let mut room = self.parts.room_in_window();

@@ -16,39 +16,27 @@
 //!   reachable quorum is refused (`roll_call`).
 //! - A leader transfers leadership before it is removed or loses its vote.
 
-mod founding;
 pub(crate) mod healing;
 pub(crate) mod propose;
 mod removals;
 mod roll_call;
 
 use crate::proto::command::ChangeKind;
-use crate::proto::command::request::Body;
-use crate::replica::config::Recovered;
 use crate::replica::fatal::FatalError;
-use crate::replica::log::position::LogPosition;
 use crate::replica::membership::removals::Removals;
 use crate::replica::node::RaftNode;
-use crate::replica::peers::Peers;
 use crate::replica::state::conf_change::{changes_members, decode_change};
 use crate::replica::state::members::Changed;
 use raft::eraftpb::Entry;
 
 /// What every member knows about committed membership changes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reconfiguration {
     removals: Removals,
     is_own_removal_committed: bool,
-    /// This process started without any entry, so it is no upgrade of an older program.
-    started_empty: bool,
 }
 
 impl Reconfiguration {
-    pub(crate) fn new(recovered: &Recovered) -> Self {
-        let started_empty = recovered.last_index() <= LogPosition::FOUNDING.index;
-        Self { removals: Removals::default(), is_own_removal_committed: false, started_empty }
-    }
-
     /// Whether the next entry to apply removes this member.
     pub(crate) fn is_own_removal_committed(&self) -> bool {
         self.is_own_removal_committed
@@ -95,11 +83,5 @@ impl Reconfiguration {
     /// See [`Removals::needs_entry`].
     pub(crate) fn removal_needs_entry(&self, proposed: u64) -> bool {
         self.removals.needs_entry(proposed)
-    }
-
-    /// See `founding`.
-    pub(crate) fn announcements_for_absent(&self, node: &RaftNode, peers: &Peers) -> Option<Vec<Body>> {
-        // A member that was upgraded must leave the decision to the operator.
-        if self.started_empty { founding::announcements_for_absent(node, peers) } else { None }
     }
 }
