@@ -81,8 +81,8 @@ pub struct Clients {
     running: bool,
     /// The first client must send one more write.
     forced: bool,
-    /// Number of successful writes.
-    pub written: u64,
+    /// The highest token of a successful write.
+    pub newest_written: Option<Token>,
 }
 
 impl Clients {
@@ -97,8 +97,12 @@ impl Clients {
             queue_ms: 0,
             running: true,
             forced: false,
-            written: 0,
+            newest_written: None,
         }
+    }
+
+    pub fn next_token(&self) -> Token {
+        Token(self.next_token)
     }
 
     pub fn stop(&mut self) {
@@ -193,7 +197,7 @@ impl Clients {
         match (operation, outcome) {
             (Operation::Write { key, value, compared }, Outcome::Written(Ok(event))) => {
                 coverage.note("writes");
-                self.written += 1;
+                self.newest_written = self.newest_written.max(Some(token));
                 invariants.linearizable.written(observed, event.index);
                 invariants.history.answered(&event);
                 assert!(

@@ -11,8 +11,9 @@ const REQUIRED_IN_A_FLEET: &[&str] = &[
     "machines lost",
     "machines that forward",
     "machines with a new image",
+    "majority healed, a voter left out",
+    "majority healed, rest down",
     "members that ask to return",
-    "members that give way",
     "runs that end with a recovery",
     "stops without a vote",
 ];
@@ -156,7 +157,6 @@ const RARE: &[&str] = &[
     "machines restored from a copy",
     "machines restored with overwritten entries",
     "machines that register as founders",
-    "members that give way",
     "pauses on probation",
     "periods with slow disks",
     "recoveries interrupted",

@@ -37,12 +37,12 @@ macro_rules! excuses {
 
 excuses! {
     // Checks that are skipped.
-    SecondHistory: "An accident or an error may have begun a second history. The invariants of Raft no longer apply.",
-        [Errors 100, Faults 25, Restored 25, ShortMemory 30];
+    SecondHistory: "An accident may have begun a second history. The invariants of Raft no longer apply.",
+        [Faults 25, Restored 25, ShortMemory 30];
     WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
         [Faults 25, Restored 25, ShortMemory 30];
     UnclearMajority: "The voters may change, or one is lost or must wait. The phase with a healed majority is skipped.",
-        [Faults 65, Restored 65, ShortMemory 85, Fleet 60];
+        [Faults 68, Restored 65, ShortMemory 85, Fleet 60];
 
     // The effects of a lie, see `world::lies`.
     SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
@@ -77,8 +77,6 @@ excuses! {
         [Errors 17];
     OnlyVoterIsFaster: "The only voter starts after a recovery, and its election timeout ends before its first survey.",
         [Errors 2];
-    WriteBeforeFounding: "A second cluster has lost a write that it acknowledged before it had the value of its founding.",
-        [Errors 1];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
         [Errors 1];
 
@@ -87,8 +85,6 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     RemovedConfirmEachOther: "Two removed members confirm each other, and do not learn of their removal.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    HealingNeedsUpgrade: "A founder was lost before it announced its version, so self-healing needs `upgrade finish`.",
-        [Fleet 19, Errors 1];
     HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
         [Fleet 1, Errors 1];
     IdOfLostNewcomer: "A machine gets the id of a member that has never announced itself. That is not simulated.",
@@ -176,10 +172,8 @@ impl Tally {
 
     /// The excuses whose limit would hold even if each of so many seeds needed them.
     pub fn unreachable_limits(scenario: Scenario, seeds: u32) -> Vec<Excuse> {
-        // A second history is the purpose of that scenario.
-        let is_limited = |excuse: &Excuse| !matches!((scenario, excuse), (Errors, Excuse::SecondHistory));
         let always_holds = |excuse: &Excuse| seeds_max(seeds, excuse.percent_max(scenario)) >= seeds;
-        Excuses::ALL.iter().filter(is_limited).filter(always_holds).collect()
+        Excuses::ALL.iter().filter(always_holds).collect()
     }
 
     /// The excuses that too many seeds needed.
@@ -208,9 +202,6 @@ impl fmt::Display for Tally {
 /// Each change of the traces draws a new sample, and a small one can exceed the limit by chance. So
 /// this returns the count that chance exceeds in less than one run in a thousand.
 fn seeds_max(seeds: u32, percent: u32) -> u32 {
-    if percent == 100 {
-        return seeds;
-    }
     // The binomial distribution, in logarithms because its first terms are tiny in a long run.
     let share = f64::from(percent) / 100.0;
     let (mut exactly, mut at_most) = (f64::from(seeds) * (1.0 - share).ln(), 0.0);

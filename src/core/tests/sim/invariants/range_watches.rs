@@ -2,7 +2,6 @@
 //! another member. Progress never overtakes an event.
 
 use super::revisions::{Change, Revisions, change};
-use crate::bugs::Bug;
 use crate::coverage::Coverage;
 use quorate_core::store::Store;
 use quorate_core::store::v3::{KeyRange, Next, Revision, StreamId, WatchHub, WatchItem};
@@ -17,15 +16,14 @@ pub struct RangeWatcher {
     stream: StreamId,
     /// The range and the next revision of each watch.
     watches: BTreeMap<i64, (KeyRange, i64)>,
-    bug: Option<Bug>,
 }
 
 impl RangeWatcher {
-    pub fn new(bug: Option<Bug>) -> Self {
+    pub fn new() -> Self {
         let ranges =
             [KeyRange::all(), KeyRange::prefix("/shared/".into()), KeyRange::single("/shared/0".into())];
         let watches = (0..).zip(ranges.map(|keys| (keys, 1))).collect();
-        Self { at: None, hub: WatchHub::default(), stream: StreamId::default(), watches, bug }
+        Self { at: None, hub: WatchHub::default(), stream: StreamId::default(), watches }
     }
 
     pub fn connect(&mut self, store: &Store) {
@@ -40,21 +38,22 @@ impl RangeWatcher {
         self.hub.publish(store.revisions(), newest);
     }
 
-    /// Requests progress, and reads at most `count` items. `store` is the published state.
-    pub fn read(&mut self, store: &Store, count: usize, known: &Revisions, coverage: &mut Coverage) {
+    /// Requests progress, and reads at most `count` items. `store` is the published state. The events
+    /// pass through `deliver` on their way to the client.
+    pub fn read(
+        &mut self,
+        store: &Store,
+        count: usize,
+        deliver: impl Fn(&mut Vec<Change>),
+        known: &Revisions,
+        coverage: &mut Coverage,
+    ) {
         self.hub.request_progress(self.stream, None, store.revision());
-        if self.bug == Some(Bug::ProgressOvertakesEvents)
-            && self.watches.values().all(|(_, next)| *next <= store.revision())
-        {
-            self.progress(store.revision(), known);
-        }
         for _ in 0..count {
             match self.hub.next(self.stream) {
                 Next::Item(WatchItem::Events { id, batch }) => {
                     let mut changes: Vec<_> = batch.events().map(change).collect();
-                    if self.bug == Some(Bug::RevisionSplit) {
-                        changes.dedup_by_key(|change| change.revision);
-                    }
+                    deliver(&mut changes);
                     coverage.note("v3 events");
                     self.received(id, batch.revision, &changes, known);
                 }
@@ -82,7 +81,12 @@ impl RangeWatcher {
         }
     }
 
-    fn progress(&mut self, revision: i64, known: &Revisions) {
+    /// Whether no watch has got this revision yet.
+    pub fn is_before(&self, revision: i64) -> bool {
+        self.watches.values().all(|(_, next)| *next <= revision)
+    }
+
+    pub fn progress(&mut self, revision: i64, known: &Revisions) {
         for id in self.watches.keys().copied().collect::<Vec<_>>() {
             self.received(id, revision, &[], known);
         }

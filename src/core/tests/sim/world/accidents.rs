@@ -111,11 +111,9 @@ impl World {
         }
     }
 
-    /// Call when a member is recovered, or founds a cluster again. Without errors, the old history has ended.
+    /// Call when a member is recovered, or founds a cluster again. The operator has asked for that, so
+    /// it needs no excuse. The checks of `ledger` and `recovery` replace the invariants of Raft.
     pub(super) fn begin_history(&mut self) {
-        if self.options.errors.is_some() {
-            self.allow_fork();
-        }
         self.may_have_forked = true;
     }
 

@@ -173,6 +173,13 @@ impl World {
             // A removed member stops by itself, and the manual says how to choose between two clusters.
             let member = &self.members[at];
             if !member.removed && self.options.errors.is_none() {
+                let survivor = &self.members[keeper];
+                assert!(
+                    member.incarnation_of(survivor.id) != survivor.incarnation,
+                    "member {} knows the recovered member {}, but stays outside",
+                    member.id,
+                    survivor.id
+                );
                 self.excuse(Excuse::SurvivorUnknown);
             }
             self.lose(at);

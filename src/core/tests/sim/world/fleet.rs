@@ -114,6 +114,7 @@ impl World {
             voters.contains(&member.id)
                 && member.membership.voters == *voters
                 && !self.fleet.departures.contains_key(&member.id)
+                && !self.is_suspended_by_lost_liar(member.id)
         };
         (!self.living().any(is_changing))
             .then(|| self.living().filter(stays).map(|member| member.id).collect())
@@ -318,13 +319,7 @@ impl World {
 
         let state = self.newest_state()?;
         let Some(healing) = state.healing else {
-            let has_cause = state
-                .members
-                .iter()
-                .any(|(id, info)| info.command_version == 0 && self.operator.lost.contains(id));
-            let is_excused =
-                has_cause && state.enabled_version == 0 && allowed.has(Excuse::HealingNeedsUpgrade);
-            return (!is_excused).then(|| "self-healing has not begun".to_owned());
+            return Some("self-healing has not begun".to_owned());
         };
         if !healing.is_on {
             let is_excused = self.fleet.has_changed_settings && allowed.has(Excuse::HealingLeftOff);

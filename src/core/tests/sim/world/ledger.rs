@@ -3,11 +3,10 @@
 
 use super::World;
 use crate::disk::Disk;
-use crate::excuses::Excuse;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::proto::command::{Entry, request::Body};
-use quorate_core::replica::{FOUNDINGS_VERSION, Input, Reply, State, Token};
+use quorate_core::replica::{Input, Reply, State, Token};
 use quorate_core::store::{Command, Key};
 use raft::eraftpb::EntryType;
 use rand::seq::IteratorRandom as _;
@@ -21,8 +20,6 @@ pub(super) struct Ledger {
     written: u64,
     /// Each acknowledged write, with the founding of the member that has answered.
     acknowledged: BTreeMap<u64, Option<u64>>,
-    /// The acknowledged writes of a new cluster that was still to get the value of its founding.
-    before_founding: BTreeSet<u64>,
     /// The writes in data directories that were moved aside.
     aside: BTreeSet<u64>,
     /// The writes whose last copy was on a machine that was lost or emptied.
@@ -35,10 +32,6 @@ impl Ledger {
             && (FIRST_TOKEN..FIRST_TOKEN + self.written).contains(token)
         {
             self.acknowledged.insert(token - FIRST_TOKEN, founding_of(state));
-            // A cluster that has settled on an older version waits for no value.
-            if state.foundings.is_empty() && !(1..FOUNDINGS_VERSION).contains(&state.enabled_version) {
-                self.before_founding.insert(token - FIRST_TOKEN);
-            }
         }
     }
 
@@ -110,18 +103,13 @@ impl World {
         }
     }
 
-    pub(super) fn check_copies(&mut self) {
-        let (copies, ledger) = (self.copies(), &self.ledger);
-        let is_gone = |number: &u64| !copies.contains(number) && !ledger.destroyed.contains(number);
-        let gone: Vec<_> = ledger.acknowledged.keys().copied().filter(is_gone).collect();
-        for number in &gone {
+    pub(super) fn check_copies(&self) {
+        let copies = self.copies();
+        for number in self.ledger.acknowledged.keys() {
             assert!(
-                ledger.before_founding.contains(number),
+                copies.contains(number) || self.ledger.destroyed.contains(number),
                 "the last copy of the acknowledged write {number} is gone"
             );
-        }
-        if !gone.is_empty() {
-            self.excuse(Excuse::WriteBeforeFounding);
         }
     }
 }

@@ -24,6 +24,13 @@ impl World {
         } else {
             return false;
         };
+        if cause == Excuse::ChangeUnknownToVoters {
+            let voters = &self.votes.membership().voters;
+            let mut living = self.living().filter(|member| voters.contains(&member.id));
+            if living.any(|member| member.membership.voters == *voters) {
+                return false;
+            }
+        }
         self.excuse(cause);
         true
     }

@@ -37,14 +37,6 @@ impl World {
             core.insert(ids.swap_remove(self.rng.random_range(0..ids.len())));
         }
         let kind = self.rng.random_range(0..3);
-        if !ids.is_empty() {
-            let names = [
-                "majority healed, rest down",
-                "majority healed, rest partitioned",
-                "majority healed, rest partly partitioned",
-            ];
-            self.coverage.note(names[kind]);
-        }
         self.end_faults();
         let all = self.ids();
         let salt = self.rng.random_range(0..1 << 16);
@@ -62,6 +54,27 @@ impl World {
         }
         let took = self.wait_for_write().unwrap_or_else(|problem| panic!("a healed majority {problem}"));
         self.coverage.note_max("max ms until a healed majority accepted a write", took);
+
+        // The phase counts only if the write has done without a living voter.
+        let runs = |id: &u64| self.members[(id - 1) as usize].replica.is_some();
+        assert!(kind != 0 || !ids.iter().any(runs), "a voter outside the majority has started");
+        if !ids.is_empty() {
+            let names = [
+                "majority healed, rest down",
+                "majority healed, rest partitioned",
+                "majority healed, rest partly partitioned",
+            ];
+            self.coverage.note(names[kind]);
+            self.coverage.note("majority healed, a voter left out");
+        }
+    }
+
+    /// Repeats that phase in a fleet that has converged. Right after the faults, its living voters are
+    /// nearly always a bare majority, so that none can be left out.
+    pub fn reduce_fleet_to_majority(&mut self) {
+        if self.options.replace_every_ms > 0 && !self.may_have_forked {
+            self.heal_majority();
+        }
     }
 
     pub(super) fn heal_all(&mut self) {
@@ -167,10 +180,11 @@ impl World {
     /// Sends writes until one succeeds. Returns how long it took, in milliseconds.
     fn wait_for_write(&mut self) -> Result<u64, String> {
         let (begun, within) = (self.now, self.majority_ms_max());
-        let before = self.clients.written;
+        // An earlier write may have been committed already.
+        let first = self.clients.next_token();
         self.clients.stop();
         let mut retry_at = 0;
-        while self.clients.written == before {
+        while self.clients.newest_written < Some(first) {
             if retry_at <= self.now || self.clients.idle() {
                 retry_at = self.now + RETRY_MS;
                 self.clients.force_write(self.now);

@@ -4,6 +4,7 @@ use super::{World, history_limits};
 use crate::bugs::Bug;
 use crate::clients_v3::{ClientV3, Request};
 use crate::invariants::range_watches::RangeWatcher;
+use crate::invariants::revisions::Change;
 use crate::options::Options;
 use quorate_core::proto::command::{LimitChange, Quota, limit_change};
 use quorate_core::replica::{Input, Reply, State, Token};
@@ -38,12 +39,7 @@ impl V3 {
 
     pub(super) fn new(options: &Options) -> Self {
         let clients = (0..options.v3_clients).map(|_| ClientV3::default()).collect();
-        Self {
-            clients,
-            next_token: FIRST_TOKEN,
-            watcher: RangeWatcher::new(options.bug),
-            watcher_reads_at: 0,
-        }
+        Self { clients, next_token: FIRST_TOKEN, watcher: RangeWatcher::new(), watcher_reads_at: 0 }
     }
 }
 
@@ -170,6 +166,15 @@ impl World {
             watcher.connect(view);
         }
         let count = [2, usize::MAX][self.rng.random_range(0..2)];
-        watcher.read(view, count, &self.invariants.revisions, &mut self.coverage);
+        let bug = self.options.bug;
+        if bug == Some(Bug::ProgressOvertakesEvents) && watcher.is_before(view.revision()) {
+            watcher.progress(view.revision(), &self.invariants.revisions);
+        }
+        let deliver = |changes: &mut Vec<Change>| {
+            if bug == Some(Bug::RevisionSplit) {
+                changes.dedup_by_key(|change| change.revision);
+            }
+        };
+        watcher.read(view, count, deliver, &self.invariants.revisions, &mut self.coverage);
     }
 }
