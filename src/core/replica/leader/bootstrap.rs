@@ -18,14 +18,17 @@ use crate::replica::state::v3::V3_VERSION;
 
 /// Whether the cluster is about to get its random value. With an older member, it gets none.
 pub(super) fn is_pending(node: &RaftNode) -> bool {
-    node.state().awaits_founding() || may_begin_with(node, FOUNDINGS_VERSION)
+    node.state().awaits_founding()
+        || (may_begin_with(node, FOUNDINGS_VERSION) && !has_member_before(node, FOUNDINGS_VERSION))
 }
 
-/// Whether the cluster has no command version yet, and no member is known to lack this one.
+/// Whether the cluster has no command version yet, and this member supports the given one.
 fn may_begin_with(node: &RaftNode, version: u32) -> bool {
-    node.state().enabled_version == 0
-        && node.config().versions.newest >= version
-        && !node.state().members.values().any(|info| (1..version).contains(&info.command_version))
+    node.state().enabled_version == 0 && node.config().versions.newest >= version
+}
+
+fn has_member_before(node: &RaftNode, version: u32) -> bool {
+    node.state().members.values().any(|info| (1..version).contains(&info.command_version))
 }
 
 /// A leader's wait for the announcements of a new cluster.
@@ -57,13 +60,16 @@ impl Bootstrap {
             return None;
         }
 
+        // Releases with version 1 leave a bootstrap open. Upgrading their members must not enable anything.
+        let command_version =
+            if has_member_before(node, V3_VERSION) { 1 } else { node.config().versions.newest };
         let announcements = absent().map(|(id, info)| {
             Body::Announce(Announce {
                 member: *id,
                 name: info.name.clone(),
                 client_urls: info.client_urls.clone(),
                 incarnation: info.incarnation,
-                command_version: node.config().versions.newest,
+                command_version,
             })
         });
         Some(announcements.collect())

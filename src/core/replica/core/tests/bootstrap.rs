@@ -75,12 +75,13 @@ fn the_bootstrap_completes_if_the_absent_member_is_removed() {
 
 #[test]
 fn a_cluster_with_an_older_member_accepts_writes_without_the_value() {
-    for (older, enabled) in [(1, 0), (FOUNDINGS_VERSION - 1, FOUNDINGS_VERSION - 1)] {
+    for older in [1, FOUNDINGS_VERSION - 1] {
         for programs in [[COMMAND_VERSION, older, older], [older, COMMAND_VERSION, older]] {
             let mut net = elected(programs, &[3]);
             announce(&mut net, &[1, 2]);
             assert!(net.write(1, "one") && net.write(2, "two"));
-            assert_eq!(outcome(&net), (enabled, false));
+            let state = net.members[&net.leader()].state();
+            assert_eq!((state.usable_version(), state.foundings.len()), (older, 0));
         }
     }
 }

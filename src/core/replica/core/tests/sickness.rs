@@ -165,8 +165,10 @@ fn a_majority_of_the_founders_enables_the_newest_version() {
 fn upgraded_founders_do_not_enable_a_version_without_the_operator() {
     let mut net = Net::with_programs(&[1, 1, 1]);
     net.cut.insert(3);
-    // A cluster counts as new for ten minutes.
-    net.run(11 * 600);
+    net.run(40);
+    for id in [1, 2] {
+        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+    }
     for id in [1, 2] {
         net.upgrade(id);
         net.run(40);
