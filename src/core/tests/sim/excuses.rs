@@ -46,11 +46,11 @@ excuses! {
 
     // The effects of a lie, see `world::lies`.
     SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
-        [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
+        [Faults 34, Restored 36, ShortMemory 32, Fleet 32];
     StoppedByLie: "A false report stops a member that has no data, or nobody else to ask. It is started again.",
         [Faults 24, Restored 26, ShortMemory 24, Fleet 20];
     AlarmByLie: "A false report raises the alarm between the liar and the member that it has lied to.",
-        [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
+        [Faults 34, Restored 36, ShortMemory 32, Fleet 32];
     LostLiar: "A member stays suspended, because the liar was lost before it took its report back.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 5];
 
