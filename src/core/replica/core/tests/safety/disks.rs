@@ -61,3 +61,33 @@ fn a_voter_that_stores_two_promotions_and_crashes_does_not_win_with_two_of_five(
     net.run(60);
     assert_eq!(net.members[&crashes].status().term, term, "two voters have held an election");
 }
+
+#[test]
+fn a_follower_overtakes_its_disk_only_if_that_lags_behind_a_commit() {
+    for is_committed in [true, false] {
+        let (mut net, leader, [slow, other]) = three_voters();
+        net.slow.insert(slow);
+        net.cut.extend((!is_committed).then_some(other));
+        assert!(!set(&mut net, slow, "new"));
+        assert!(net.members[&slow].may_campaign());
+
+        // The write does not end.
+        for _ in 0..5 {
+            net.now += TICK;
+            net.step_all(vec![(leader, Input::Tick), (slow, Input::Tick)]);
+        }
+        assert_eq!(is_acknowledged(&net), is_committed);
+        assert_eq!(net.members[&slow].may_campaign(), !is_committed);
+    }
+}
+
+#[test]
+fn a_follower_with_a_stuck_disk_rejects_entries_at_once() {
+    let (mut net, from, [to, _]) = three_voters();
+    net.full.insert(to, vec![]);
+    assert!(set(&mut net, from, "new"));
+    let (msg_type, term) = (MessageType::MsgAppend, net.members[&from].status().term);
+    let gap = Message { msg_type, from, to, term, index: 99, log_term: term, ..Message::default() };
+    let sent = intercept(&mut net, to, from, |net| deliver_message(net, gap));
+    assert!(messages(&sent, MessageType::MsgAppendResponse).any(|answer| answer.reject));
+}

@@ -14,9 +14,9 @@ fn gets_vote(net: &mut Net, from: u64, to: u64) -> bool {
 }
 
 /// Member 1 has just started, and has not voted in its term. The others are down.
-fn with_unused_vote() -> Net {
+fn with_unused_vote(members: u64) -> Net {
     let mut net = Net::with_programs(&[]);
-    let state = State::founding(7, (1..=3).map(|id| (id, info(id))).collect(), LIMITS);
+    let state = State::founding(7, (1..=members).map(|id| (id, info(id))).collect(), LIMITS);
     net.start(1, state, LogPosition::FOUNDING, HardState { term: 5, commit: 1, ..HardState::default() });
     net
 }
@@ -27,7 +27,7 @@ fn close_port(net: &mut Net, at: u64, peer: u64) {
 
 #[test]
 fn a_vote_in_a_known_term_waits_for_the_disk() {
-    let mut net = with_unused_vote();
+    let mut net = with_unused_vote(3);
     net.run(12);
     net.slow.insert(1);
     assert!(!gets_vote(&mut net, 2, 1));
@@ -36,10 +36,12 @@ fn a_vote_in_a_known_term_waits_for_the_disk() {
 
 #[test]
 fn a_member_asks_the_others_before_its_first_vote() {
-    let mut net = with_unused_vote();
-    assert!(!gets_vote(&mut net, 2, 1));
-    net.run(12);
-    assert!(gets_vote(&mut net, 2, 1));
+    for members in [2, 3] {
+        let mut net = with_unused_vote(members);
+        assert!(!gets_vote(&mut net, 2, 1));
+        net.run(12);
+        assert!(gets_vote(&mut net, 2, 1));
+    }
 }
 
 #[test]
