@@ -14,7 +14,7 @@ impl Server {
     /// - [`Error::NoQuorum`]: it has no leader, is cut off, or is behind. A standby that keeps up is healthy.
     /// - [`Error::NoSpace`]: only reads and deletes work.
     /// - [`Error::Unavailable`]: it has just started, and the cluster cannot lose another member yet. Or it
-    ///   has another problem, such as a disk that hangs.
+    ///   has another problem, such as a disk or a consensus thread that hangs.
     pub fn health(&self) -> Result<(), Error> {
         if let Some(end) = self.handle().end() {
             return Err(Error::Stopped(end));

@@ -3,12 +3,15 @@
 //! Members appear with their names, for example `peer=n2 (72d6d1195c115210)`.
 
 use super::outputs::{self, Output};
+use super::queue::{self, Queue};
 use super::{LEVEL_SETTER, member_name};
 use crate::text::printable;
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Debug, Display};
 use std::io::{IsTerminal, stderr, stdout};
 use std::os::fd::AsFd;
-use std::sync::Mutex;
+use std::panic::PanicHookInfo;
+use std::sync::{Arc, OnceLock};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -30,18 +33,28 @@ const INCOMPLETE_WRITE: &str = "Truncating log file due to broken";
 /// The target of events that standard error has already got in another form.
 const PRINTED: &str = "quorate::failure";
 
+/// The queues of all outputs. The first one is for standard error, which gets failures even if it is no output.
+static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
+
 /// Logs to the targets of `-log-outputs`, unless the embedding program has set up its own logging.
 pub(crate) fn init(level: &str, json: bool, outputs: &[String]) -> Result<(), String> {
+    let mut queues = Vec::new();
+    let mut queued = |output: Box<dyn std::io::Write + Send>| {
+        let queue =
+            Queue::start(output).map_err(|error| format!("cannot start a thread for the log: {error}"));
+        queue.inspect(|queue| queues.push(Arc::clone(queue)))
+    };
+    let errors = queued(Box::new(stderr()))?;
     let mut lines = Vec::new();
     for output in outputs::parse(outputs) {
         let (writer, style) = match output {
             Output::Stderr => (
-                BoxMakeWriter::new(stderr.with_filter(|event| event.target() != PRINTED)),
+                BoxMakeWriter::new(Arc::clone(&errors).with_filter(|event| event.target() != PRINTED)),
                 style_for(&stderr()),
             ),
-            Output::Stdout => (BoxMakeWriter::new(stdout), style_for(&stdout())),
+            Output::Stdout => (BoxMakeWriter::new(queued(Box::new(stdout()))?), style_for(&stdout())),
             Output::File(path) => {
-                (BoxMakeWriter::new(Mutex::new(outputs::open(path)?)), Style::Text { color: false })
+                (BoxMakeWriter::new(queued(Box::new(outputs::open(path)?))?), Style::Text { color: false })
             }
         };
         let style = if json { Style::Json } else { style };
@@ -57,8 +70,27 @@ pub(crate) fn init(level: &str, json: bool, outputs: &[String]) -> Result<(), St
             Ok(())
         };
         let _ = LEVEL_SETTER.set(Box::new(set_level));
+        let _ = QUEUES.set(queues);
+        std::panic::set_hook(Box::new(report_panic));
     }
     Ok(())
+}
+
+/// Waits a few seconds at most for the lines that are not written yet. Call it before the process exits.
+pub(crate) fn flush() {
+    if let Some(queues) = QUEUES.get() {
+        queue::flush(queues);
+    }
+}
+
+/// The default hook writes to standard error itself. If that blocked, nobody would learn of the panic.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    print_failure(&format!("thread '{}' {panic}", std::thread::current().name().unwrap_or_default()));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        print_problem(Level::ERROR, &backtrace);
+    }
+    flush(); // the panic may end the process
 }
 
 fn style_for(stream: &(impl AsFd + IsTerminal)) -> Style {
@@ -102,7 +134,11 @@ pub(crate) fn print_failure(text: &str) {
 pub fn print_problem(level: Level, text: &dyn Display) {
     let prefix = if is_journal(&stderr()) { format!("<{}>", priority(level)) } else { String::new() };
     for line in text.to_string().lines() {
-        eprintln!("{prefix}quorate: {}", printable(line));
+        let line = format!("{prefix}quorate: {}\n", printable(line));
+        match QUEUES.get() {
+            Some(queues) => queues[0].push(line.into_bytes()),
+            None => eprint!("{line}"),
+        }
     }
 }
 

@@ -7,15 +7,18 @@
 mod lines;
 #[cfg(feature = "server")]
 mod outputs;
+#[cfg(feature = "server")]
+mod queue;
 
 #[cfg(feature = "server")]
 pub use lines::print_problem;
 #[cfg(feature = "server")]
-pub(crate) use lines::{init, parse_level, print_failure};
+pub(crate) use lines::{flush, init, parse_level, print_failure};
 #[cfg(feature = "server")]
 pub(crate) use outputs::check_outputs;
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{OnceLock, PoisonError, RwLock};
 
 /// Changes the level.
@@ -23,6 +26,9 @@ type LevelSetter = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
 /// Not set if an embedding program has set up its own logging.
 static LEVEL_SETTER: OnceLock<Box<LevelSetter>> = OnceLock::new();
+
+/// Number of lines that an output of the daemon has lost.
+pub(crate) static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// The names of members, by hexadecimal ID.
 static NAMES: RwLock<Option<HashMap<String, String>>> = RwLock::new(None);

@@ -1,6 +1,7 @@
 //! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
 //! logs it.
 
+use crate::member::stall::Stall;
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
@@ -24,8 +25,10 @@ pub(crate) struct Alarms {
     pub removed: AtomicBool,
     /// Cancelled after `removed` is set. The member then closes its ports for clients.
     pub left: CancellationToken,
-    /// Why the driver has ended. This is set before its requests fail.
+    /// Why the driver has ended, or that it is stuck. This is set before its requests fail.
     pub stopped: SetOnce<ServerError>,
+    /// The core thread has stalled. The member serves no clients until it continues.
+    pub stall: Stall,
     /// Other members report a problem with this one. It serves no clients until a majority confirms
     /// the problem or another member contradicts it.
     pub suspended: AtomicBool,

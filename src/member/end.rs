@@ -20,7 +20,7 @@ pub enum StopCause {
     Disk,
     /// Its directory lacks writes that it has acknowledged. Remove the member, and add a new one.
     LostData,
-    /// A thread has panicked, or an invariant was broken. A new start may help.
+    /// A thread has panicked or is stuck, or an invariant was broken. Restarting the process may help.
     Internal,
     /// Another process runs this member, with a copy of its directory. Start this one only with an empty directory.
     Copied,
@@ -34,8 +34,15 @@ impl ServerError {
         Self { cause, text: text.into() }
     }
 
-    pub(crate) fn panic_of(thread: &str) -> Self {
-        Self::new(StopCause::Internal, format!("the {thread} thread panicked; this log contains its message"))
+    pub(crate) fn panic_of(part: &str) -> Self {
+        Self::new(
+            StopCause::Internal,
+            format!("the thread or task `{part}` panicked; this log contains its message"),
+        )
+    }
+
+    pub(crate) fn stuck() -> Self {
+        Self::new(StopCause::Internal, "the thread that runs Raft is stuck; restart the process")
     }
 
     /// The kind of this error.

@@ -15,6 +15,7 @@
 //!   cannot delay a heartbeat.
 //! - The log thread writes the log. Checkpoints have a thread of their own.
 //! - The watch thread sends events to watchers.
+//! - The watchdog notices if the core thread hangs.
 //! - Clients are served on the runtime of the caller. While only a few clients are active, the core
 //!   thread serves their short requests, which is faster (`frontend::shared::affinity`).
 //!
@@ -34,6 +35,7 @@ pub(crate) mod notes;
 pub(crate) mod peers;
 pub(crate) mod progress;
 pub(crate) mod shares;
+mod stall;
 pub(crate) mod stats;
 mod status;
 mod view;

@@ -2,6 +2,7 @@
 
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;
+use crate::system::supervisor;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,13 +23,12 @@ impl Progress {
         let (done, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
         let counted = Arc::clone(&done);
         // Without this thread, only the lines are missing.
-        let _ =
-            std::thread::Builder::new().name("progress".into()).spawn(crate::logging::in_span(move || {
-                while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    let (done, seconds) = (counted.load(Ordering::Relaxed), started.elapsed().as_secs());
-                    tracing::info!("{what}: {done} {unit} after {seconds} s");
-                }
-            }));
+        let _ = supervisor::thread("progress", move || {
+            while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let (done, seconds) = (counted.load(Ordering::Relaxed), started.elapsed().as_secs());
+                tracing::info!("{what}: {done} {unit} after {seconds} s");
+            }
+        });
         Self { done, _running: running }
     }
 

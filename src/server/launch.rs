@@ -23,9 +23,10 @@ use super::wiring::StartedMember;
 use crate::frontend;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
-use crate::member::notes;
+use crate::member::{ServerError, notes};
 use crate::replica::HealingSettings;
 use crate::storage::DataDir;
+use crate::system::supervisor::{self, Supervisor};
 use crate::tls::{Listener, TlsPort};
 use crate::transfer::migration;
 use crate::transport::{Transport, TransportConfig};
@@ -37,7 +38,6 @@ use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
 
 /// How long a stopping leader waits for the transfer of its leadership, at least.
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -68,6 +68,20 @@ impl Server {
     /// `phase` gets a description of what the member does or waits for. It is empty until the member
     /// listens for clients. After a failure, `http` still has tasks, which keep the ports open.
     pub(super) async fn launch(
+        config: Config,
+        warnings: Vec<String>,
+        machine: &SharedMachine,
+        purpose: Purpose,
+        phase: watch::Sender<String>,
+        http: &mut JoinSet<()>,
+        kept: &mut KeptPorts,
+    ) -> Result<Self, StartError> {
+        let steps = Box::pin(Self::launch_parts(config, warnings, machine, purpose, phase, http, kept));
+        let panicked = |name| StartError::Thread(std::io::Error::other(ServerError::panic_of(name)));
+        Supervisor::run(steps).await.map_err(panicked)?
+    }
+
+    async fn launch_parts(
         mut config: Config,
         warnings: Vec<String>,
         machine: &SharedMachine,
@@ -114,7 +128,7 @@ impl Server {
         let (for_clients, for_peers) = (addresses_of(&ports.clients), addresses_of(&ports.peers));
         tasks.spawn_until_stopped(advertised::check(config.clone(), for_clients, for_peers));
         let (to_front, tunnels) = mpsc::channel(TUNNELS_QUEUED_MAX);
-        tasks.spawn(front.serve(ports.clients, ports.client_sockets, tunnels, tasks.stopped()));
+        tasks.start(front.serve(ports.clients, ports.client_sockets, tunnels, tasks.stopped()));
         tasks.spawn_until_stopped(tls.clone().follow_files());
 
         let agent = Agent::new(machine, &config, &tls);
@@ -206,7 +220,7 @@ impl Server {
         let (client_urls, description) = (config.advertise_client_urls.clone(), config.description());
         let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
-        tasks.spawn(addresses::find_members(
+        tasks.start(addresses::find_members(
             config.clone(),
             handle.clone(),
             peers,
@@ -398,13 +412,13 @@ impl Tasks<'_> {
     }
 
     /// Starts a task that follows the signal itself.
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.set.spawn(task.in_current_span());
+    fn start(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.set.spawn(supervisor::task("server", task));
     }
 
     fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stopped();
-        self.spawn(async move {
+        self.start(async move {
             tokio::select! {
                 () = task => {}
                 () = stopped => {}

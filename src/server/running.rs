@@ -10,6 +10,7 @@ use crate::member::peers::connections::Peers;
 use crate::member::{Handle, Member, ServerError, Status, StopCause};
 use crate::replica::{Description, Input, MemberChange, Presence};
 use crate::storage::DataDir;
+use crate::system::supervisor;
 use crate::transport::Transport;
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -22,6 +23,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a stopping member waits for requests in flight.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a stopping member waits for its threads. One of them may still write a large checkpoint.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running member of a cluster.
 ///
@@ -177,7 +181,8 @@ impl Server {
     /// closes its ports for clients. Call [`Server::shutdown`] afterwards.
     ///
     /// # Errors
-    /// The error that forced the member to stop, for example a failure of its disk.
+    /// The error that forced the member to stop, for example a failure of its disk, or a thread that has
+    /// panicked or is stuck.
     pub async fn ended(&self) -> Result<(), ServerError> {
         self.handle.ended().await.into_failure()
     }
@@ -206,10 +211,11 @@ impl Server {
     /// In a cluster that [heals itself](super::config::Config::self_healing), a voter then passes its vote to a
     /// standby, and waits for that for at most five election timeouts. It stays a member, and can start again.
     ///
-    /// It waits for a disk that hangs; dropping the future ends that wait.
+    /// It returns within 75 s, plus nine election timeouts if these are longer than the default.
     ///
     /// # Errors
-    /// The error that had already stopped the member.
+    /// The error that had already stopped the member. It also fails if a thread or the disk hangs. The data directory and
+    /// the peer port may then stay in use until the process exits.
     pub async fn shutdown(self) -> Result<(), ServerError> {
         self.stop_for_now().await
     }
@@ -266,7 +272,7 @@ impl Server {
 
     /// Stops a member that has no cluster. Its requests cannot end, so they fail now.
     pub(super) async fn stop_at_once(&mut self) -> Result<(), ServerError> {
-        let _ = self.driver.send(DriverInput::Stop).await;
+        let _ = self.driver.send_timeout(DriverInput::Stop, DRAIN_TIMEOUT).await;
         self.stop().await
     }
 
@@ -297,20 +303,42 @@ impl Server {
         let drained = async { while self.http.join_next().await.is_some() {} };
         // The HTTP server applies `DRAIN_TIMEOUT` itself. This longer one is for a blocked runtime.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT + Duration::from_secs(1), drained).await;
+
+        let handle = self.handle.clone();
+        let closed = tokio::select! {
+            biased;
+            closed = self.close() => closed,
+            () = handle.stalled() => Err(ServerError::stuck()),
+            () = tokio::time::sleep(CLOSE_TIMEOUT) => {
+                Err(ServerError::new(StopCause::Disk, "the member could not close its files in time; check its disk"))
+            }
+        };
+        // An earlier failure is the better explanation.
+        handle.end().map_or(Ok(()), ServerError::into_failure).and(closed)
+    }
+
+    /// Ends the threads. If this future is dropped, the directory stays locked until they have ended.
+    async fn close(&mut self) -> Result<(), ServerError> {
+        let (threads, data_dir, linger) =
+            (std::mem::take(&mut self.threads), self.data_dir.take(), self.linger.take());
+        let (done, joined) = oneshot::channel::<()>();
+        // With `spawn_blocking`, a thread that hangs would keep the host from dropping its runtime.
+        let joining = supervisor::thread("close", move || {
+            for thread in threads {
+                let _ = thread.join();
+            }
+            drop((data_dir, done));
+        });
+
         let _ = self.driver.send(DriverInput::Stop).await;
         let result = self.handle.driver_ended().await.into_failure();
         if let Some(transport) = self.peers.take_transport() {
             Transport::clone(&transport).shutdown().await;
         }
-        self.linger = None;
-        let threads = std::mem::take(&mut self.threads);
-        let data_dir = self.data_dir.take();
-        let joined = tokio::task::spawn_blocking(move || {
-            for thread in threads {
-                let _ = thread.join();
-            }
-            drop(data_dir);
-        });
+        drop(linger);
+        joining.map_err(|error| {
+            ServerError::new(StopCause::Internal, format!("cannot wait for the threads: {error}"))
+        })?;
         let _ = joined.await;
         result
     }
@@ -322,9 +350,9 @@ impl Server {
         if !is_leader(&self.handle.status()) || self.handle.summary().members.len() < 2 {
             return;
         }
-        let _ = self.driver.send(DriverInput::Replica(Input::TransferLeadership)).await;
-        crash_point!("stop.transferring-leadership");
         let transferred = async {
+            let _ = self.driver.send(DriverInput::Replica(Input::TransferLeadership)).await;
+            crash_point!("stop.transferring-leadership");
             while is_leader(&self.handle.status()) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

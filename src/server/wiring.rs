@@ -19,6 +19,7 @@ use crate::member::core::request_queue::{RequestQueue, RequestReceiver};
 use crate::member::core::slow_requests::SlowReads;
 use crate::member::core::thread::CoreRuntime;
 use crate::member::core::view::view_of;
+use crate::member::core::watchdog::Watchdog;
 use crate::member::disk::background::BackgroundThread;
 use crate::member::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use crate::member::disk::log_reader::{Convert, LogReader};
@@ -35,6 +36,7 @@ use crate::replica::{
     COMMAND_VERSION, CommandVersions, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
 };
 use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
+use crate::system::supervisor::{self, Supervisor};
 use crate::transport::{MemberKey, PeerIdentity};
 use arc_swap::ArcSwap;
 use crossbeam_channel::{Receiver, Sender};
@@ -90,6 +92,7 @@ impl StartedMember {
         let snapshots = shared.snapshot_receiver(config, &checkpoints, settings.memory);
         let shared_log = SharedLog::new(&log);
         let log_reader = shared.log_reader(&identity, &log, ends.log_reads);
+        let watchdog = shared.watchdog(config, ends.stopped.clone());
         let log_thread = shared.log_thread(log, &checkpoints, ends.disk_jobs, ends.stopped);
         let context = shared.driver_context(config, driver_ends, checkpoints, data_dir);
         let driver = Driver::new(replica, context, settings);
@@ -97,12 +100,13 @@ impl StartedMember {
         let (clock_dir, watches) = (Arc::clone(data_dir), Arc::clone(&shared.watches));
         let (linger, linger_ended) = oneshot::channel();
         let threads = vec![
-            spawn("log", move || log_thread.run())?,
-            spawn("catch-up", move || log_reader.run())?,
-            spawn("space", move || disk_monitor.run())?,
-            spawn("clock", move || save_cluster_times(&clock_dir, &ends.saved_times))?,
-            spawn("watches", move || watches.run(&ends.watch_batches))?,
-            spawn("core", move || runtime.run(driver, linger_ended))?,
+            thread("log", move || log_thread.run())?,
+            thread("catch-up", move || log_reader.run())?,
+            thread("space", move || disk_monitor.run())?,
+            thread("clock", move || save_cluster_times(&clock_dir, &ends.saved_times))?,
+            thread("watches", move || watches.run(&ends.watch_batches))?,
+            thread("watchdog", move || watchdog.run())?,
+            thread("core", move || runtime.run(driver, linger_ended))?,
         ];
 
         handle.set_running(shared.for_handle(config, ends.client_urls_known, shared_log));
@@ -219,6 +223,16 @@ impl Shared {
         }
     }
 
+    fn watchdog(&self, config: &Config, stopped: Receiver<()>) -> Watchdog {
+        Watchdog {
+            clock: Arc::clone(&self.clock),
+            alarms: Arc::clone(&self.alarms),
+            watches: Arc::clone(&self.watches),
+            election_timeout: config.election_timeout,
+            stopped,
+        }
+    }
+
     fn snapshot_receiver(
         &self,
         config: &Config,
@@ -285,6 +299,7 @@ impl Shared {
             checkpoints,
             stats: Arc::clone(&self.stats),
             alarms: Arc::clone(&self.alarms),
+            supervisor: Supervisor::current(),
             audience: config.audience,
             refusal_log: LogLimit::new(REFUSAL_LINES_PER_MINUTE),
             disk_log: LogLimit::new(DISK_LINES_PER_MINUTE),
@@ -445,9 +460,6 @@ fn save_cluster_times(data_dir: &DataDir, times: &Receiver<(u64, u64)>) {
     }
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
-    std::thread::Builder::new()
-        .name(name.into())
-        .spawn(crate::logging::in_span(work))
-        .map_err(StartError::Thread)
+fn thread(name: &'static str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
+    supervisor::thread(name, work).map_err(StartError::Thread)
 }

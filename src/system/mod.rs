@@ -1,8 +1,10 @@
-//! The calls that only Linux has. On macOS, which is for development, they do less or fail.
+//! Threads, clocks, and the calls that only Linux has. On macOS, which is for development, these calls do less or fail.
 //!
 //! Code that reads `/proc` and `/sys` needs nothing here, because it expects missing files.
 
 pub(crate) mod boot_time;
+pub(crate) mod supervisor;
+pub(crate) mod thread_state;
 
 pub(crate) use calls::*;
 
@@ -77,6 +79,12 @@ mod calls {
         Ok(())
     }
 
+    /// Turns transparent huge pages off for the whole process.
+    #[cfg(feature = "server")]
+    pub(crate) fn disable_huge_pages() -> io::Result<()> {
+        Ok(nix::sys::prctl::set_thp_disable(true)?)
+    }
+
     /// From now on, a descendant whose parent ends becomes a child of this process.
     pub(crate) fn adopt_orphans() -> io::Result<()> {
         Ok(process::set_child_subreaper(Some(process::getpid()))?)
@@ -137,6 +145,10 @@ mod calls {
 
     /// Does nothing, because `setpriority` would slow down the whole process.
     pub(crate) fn lower_thread_priority() {}
+
+    pub(crate) fn disable_huge_pages() -> io::Result<()> {
+        Ok(())
+    }
 
     pub(crate) fn use_batch_scheduling() -> io::Result<()> {
         needs_linux()

@@ -138,6 +138,7 @@ pub(crate) use status::{REQUEST_PREFIX, STATUS_PATH};
 
 use crate::proto::peer::Report;
 use crate::proto::peer::peer_server::PeerServer;
+use crate::system::supervisor;
 use crate::tls::Listener;
 use inbound::{Inbound, Service, require_member};
 use outbox::Lane;
@@ -177,7 +178,13 @@ struct Inner {
 pub(crate) fn serve_routes(listeners: Vec<Listener>, routes: Router, config: TransportConfig) -> impl Send {
     let (stop, stopped) = watch::channel(false);
     let port = Port::new(routes, config, stopped);
-    (listeners.into_iter().map(|listener| port.clone().serve(listener)).collect::<JoinSet<()>>(), stop)
+    (
+        listeners
+            .into_iter()
+            .map(|listener| supervisor::task("peer-port", port.clone().serve(listener)))
+            .collect::<JoinSet<()>>(),
+        stop,
+    )
 }
 
 impl Transport {
@@ -210,7 +217,7 @@ impl Transport {
         let port = Port::new(router, config, stopped);
         let mut serving = JoinSet::new();
         for listener in listeners {
-            serving.spawn(port.clone().serve(listener));
+            serving.spawn(supervisor::task("peer-port", port.clone().serve(listener)));
         }
         let listeners = Mutex::new(Some(serving));
         Self(Arc::new(Inner { shared, peers, inbound, runtime: Handle::current(), stop, listeners }))
@@ -302,7 +309,7 @@ impl Transport {
                 crash_point!("snapshot.sent");
                 shared.inbox.snapshot_sent(to, result.is_ok());
             };
-            self.0.runtime.spawn(sending).abort_handle()
+            self.0.runtime.spawn(supervisor::task("send-snapshot", sending)).abort_handle()
         });
     }
 
@@ -338,7 +345,7 @@ impl Transport {
         on_reports: impl Fn(Vec<(u64, Report)>, bool) + Send + 'static,
     ) {
         let peers = self.0.peers.current().clone();
-        self.0.runtime.spawn(async move {
+        self.0.runtime.spawn(supervisor::task("survey", async move {
             let answers = asked.iter().filter_map(|id| peers.get(id)).map(|peer| async {
                 let answer = peer.verifier.report().await;
                 answer.ok().and_then(|answer| answer.identity.report).map(|report| (peer.id, report))
@@ -357,7 +364,7 @@ impl Transport {
                 }
             }
             on_reports(reports, true);
-        });
+        }));
     }
 
     /// Sends the queued messages, closes all connections, and frees the ports. Aborts the remaining

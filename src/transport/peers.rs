@@ -11,6 +11,7 @@ use super::demand::Demand;
 use super::peer::{Lifecycle, Peer};
 use super::shared::{Shared, lock};
 use super::verify::Addresses;
+use crate::system::supervisor;
 
 /// All peers by member id.
 pub(super) type PeerMap = BTreeMap<u64, Arc<Peer>>;
@@ -58,7 +59,7 @@ impl Peers {
                 let hints = lock(&self.hints).get(&id).cloned().unwrap_or_default();
                 let addresses = Addresses { listed, hints, ..Addresses::default() };
                 let peer = Peer::new(self.shared.clone(), id, addresses, Demand::new(optional.contains(&id)));
-                tasks.spawn_on(peer.clone().run(), &self.runtime);
+                tasks.spawn_on(supervisor::task("peer", peer.clone().run()), &self.runtime);
                 peer
             };
             after.insert(id, peer);

@@ -120,6 +120,11 @@ fn member(metrics: &mut Metrics, app: &App) {
     gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
     gauge("etcd_server_proposals_applied_total", "Highest applied log index.", status.applied);
     gauge("etcd_debugging_store_watchers", "Number of watchers.", app.counters.watchers());
+    gauge(
+        "quorate_core_stalled",
+        "Whether the thread that runs Raft has stalled.",
+        app.member.is_stalled().into(),
+    );
     gauge("quorate_healthy", "Whether /health returns 200.", is_healthy(app, &status).into());
     gauge(
         "quorate_ok_to_stop",
@@ -242,6 +247,11 @@ fn process(metrics: &mut Metrics, app: &App) {
     if let Some(seconds) = cpu {
         metrics.counter("process_cpu_seconds_total", "Processor time of all threads.", seconds);
     }
+    metrics.counter(
+        "quorate_log_dropped_lines_total",
+        "Log lines that a blocked or failing output has lost.",
+        count(&crate::logging::DROPPED_LINES),
+    );
     let started = app.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     metrics.gauge("process_start_time_seconds", "Start time, in seconds since 1970.", started);
 }

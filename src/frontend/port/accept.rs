@@ -105,7 +105,7 @@ pub(crate) fn serve_with_sockets(
     let connections = connections_max(config);
     let per_address = config.max_connections_per_address.unwrap_or(connections);
     let slots = Arc::new(Slots::new(connections, per_address, config.header_timeout));
-    let core = config.core_runtime.clone().map(CoreRuntime::new);
+    let core = config.core_runtime.clone().map(|runtime| CoreRuntime::new(runtime, app.member.clone()));
     let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
         let (state, server) = watch::channel(ServerState::Running);

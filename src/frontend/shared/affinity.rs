@@ -19,13 +19,14 @@
 //! After a task has moved to the other runtime,
 //! `port::stream` registers its socket and timers there.
 
+use crate::member;
 use crate::member::long_work::Work;
 use crate::tls::{self, Socket};
+use futures_util::future::BoxFuture;
 use std::io;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use tokio::runtime::Handle;
 use tokio_util::either::Either;
 use tracing::Instrument as _;
@@ -124,7 +125,7 @@ impl Affinity {
     }
 
     /// Whether the task should wait now, so that it can move. It needs no waker: `ConnectionTask`
-    /// spawns itself on the other runtime, which polls it again.
+    /// continues on the other runtime, which polls it again.
     pub(crate) fn must_move(&self) -> bool {
         self.must_move.load(Ordering::Relaxed)
     }
@@ -158,15 +159,15 @@ impl Migrate for Socket {
 }
 
 /// Spawns connections that the core thread may serve.
-#[derive(Debug)]
 pub(crate) struct CoreRuntime {
     runtime: Handle,
+    member: member::Handle,
     active: Arc<AtomicUsize>,
 }
 
 impl CoreRuntime {
-    pub(crate) fn new(runtime: Handle) -> Self {
-        Self { runtime, active: Arc::default() }
+    pub(crate) fn new(runtime: Handle, member: member::Handle) -> Self {
+        Self { runtime, member, active: Arc::default() }
     }
 
     /// Spawns the task of a connection on the current runtime. The task moves between this runtime
@@ -177,37 +178,55 @@ impl CoreRuntime {
     {
         let active = Some(ActiveConnection::new(&self.active));
         let affinity = Arc::new(Affinity { active, ..Affinity::default() });
-        let connection = Some(Box::pin(connection(Arc::clone(&affinity)).in_current_span()));
-        tokio::spawn(ConnectionTask { connection, affinity, other: self.runtime.clone() });
+        let connection = Box::pin(connection(Arc::clone(&affinity)).in_current_span());
+        let task = Arc::new(ConnectionTask { connection: Mutex::new(Some(connection)), affinity });
+        let (core, member) = (self.runtime.clone(), self.member.clone());
+        tokio::spawn(async move {
+            // Boxed, because most connections never move.
+            while task.run().await && Box::pin(task.run_on_core(&core, &member)).await {}
+        });
     }
 }
 
-/// The task of a connection on one of two runtimes.
-struct ConnectionTask<F> {
-    /// `None` after it has moved to the other runtime.
-    connection: Option<Pin<Box<F>>>,
+/// A connection that one of two runtimes polls.
+struct ConnectionTask {
+    /// `None` after it was closed because the core thread has stalled.
+    connection: Mutex<Option<BoxFuture<'static, ()>>>,
     affinity: Arc<Affinity>,
-    other: Handle,
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Future for ConnectionTask<F> {
-    type Output = ();
+impl ConnectionTask {
+    /// Serves the connection on this runtime. Returns `true` when it must move, and `false` at its end.
+    fn run(&self) -> impl Future<Output = bool> {
+        std::future::poll_fn(|context| {
+            let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+            if connection.as_mut().is_none_or(|connection| connection.as_mut().poll(context).is_ready()) {
+                return Poll::Ready(false);
+            }
+            if !self.affinity.must_move() {
+                return Poll::Pending;
+            }
+            self.affinity.on_core.fetch_not(Ordering::Relaxed);
+            self.affinity.has_moved.store(true, Ordering::Relaxed);
+            self.affinity.must_move.store(false, Ordering::Relaxed);
+            Poll::Ready(true)
+        })
+    }
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let Some(connection) = &mut self.connection else { return Poll::Ready(()) };
-        if connection.as_mut().poll(context).is_ready() {
-            return Poll::Ready(());
+    /// [`Self::run`] on the core thread. Closes the connection if that thread stalls, so that the client moves on.
+    async fn run_on_core(self: &Arc<Self>, core: &Handle, member: &member::Handle) -> bool {
+        let task = Arc::clone(self);
+        let mut visit = core.spawn(async move { task.run().await });
+        tokio::select! {
+            biased;
+            moves = &mut visit => return moves.unwrap_or(false),
+            () = member.stalled() => visit.abort(),
         }
-        if !self.affinity.must_move() {
-            return Poll::Pending;
+        // The core thread holds the lock if it hangs inside this very connection.
+        if let Ok(mut connection) = self.connection.try_lock() {
+            *connection = None;
         }
-        let (connection, affinity) = (self.connection.take(), Arc::clone(&self.affinity));
-        affinity.on_core.fetch_not(Ordering::Relaxed);
-        affinity.has_moved.store(true, Ordering::Relaxed);
-        affinity.must_move.store(false, Ordering::Relaxed);
-        let target = std::mem::replace(&mut self.other, Handle::current());
-        target.spawn(Self { connection, affinity, other: self.other.clone() });
-        Poll::Ready(())
+        false
     }
 }
 
@@ -233,7 +252,8 @@ mod tests {
     /// Starts a runtime on a new thread. It runs until the sender is dropped.
     fn core_thread() -> (ThreadId, CoreRuntime, oneshot::Sender<()>, thread::JoinHandle<()>) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let core = CoreRuntime::new(runtime.handle().clone());
+        let member = member::Handle::starting(tokio::sync::watch::channel(String::new()).1, false);
+        let core = CoreRuntime::new(runtime.handle().clone(), member);
         let (running, stopped) = oneshot::channel();
         let thread = thread::spawn(move || drop(runtime.block_on(stopped)));
         (thread.thread().id(), core, running, thread)

@@ -39,9 +39,12 @@ pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> V
     let has_started = status.id != 0;
     let is_stalled = status.disk == DiskHealth::Stalled;
     let has_leader = status.leader != 0;
+    let is_core_stalled = app.member.is_stalled();
+    let core = || format!("the thread that runs Raft has stalled for {} s", status.core_delay.as_secs());
     vec![
         ("started", (!has_started).then_some(starting)),
-        ("membership", app.member.refusal().map(|refusal| refusal.to_string())),
+        ("core", is_core_stalled.then(core)),
+        ("membership", app.member.refusal().filter(|_| !is_core_stalled).map(|refusal| refusal.to_string())),
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
         ("caught-up", lag.filter(|_| has_leader && !is_stalled).map(str::to_owned)),
@@ -76,7 +79,7 @@ fn why_writes_fail(app: &App, status: &Status, audience: Audience) -> Option<Str
 
 /// Whether a member can fail this check, and still serve reads of its own state.
 pub(crate) fn needs_cluster(check: &str) -> bool {
-    !matches!(check, "started" | "membership" | "writes")
+    !matches!(check, "started" | "core" | "membership" | "writes")
 }
 
 /// Returns etcd's name for the Raft state of the member.

@@ -214,7 +214,8 @@ impl Snapshots {
 
     fn start_cleanup(self: &Arc<Self>, member: &Handle) {
         let (snapshots, member) = (Arc::downgrade(self), member.clone());
-        tokio::spawn(async move {
+        let supervisor = member.supervisor().clone();
+        tokio::spawn(supervisor.task("expire-views", async move {
             loop {
                 tokio::time::sleep(CLEANUP_INTERVAL).await;
                 let replaced = member.summary().replaced_bytes;
@@ -222,7 +223,7 @@ impl Snapshots {
                     return;
                 }
             }
-        });
+        }));
     }
 }
 

@@ -44,9 +44,14 @@ impl ClusterClock {
         self.leader_contact.store(leader_contact.map_or(0, |time| micros(time).max(1)), Ordering::Relaxed);
     }
 
+    /// The monotonic time at which the driver last ran.
+    pub(crate) fn driver_ran(&self) -> Duration {
+        Duration::from_micros(self.driver_ran.load(Ordering::Relaxed))
+    }
+
     /// Time since the driver last ran.
     pub(crate) fn driver_delay(&self) -> Duration {
-        self.now().saturating_sub(Duration::from_micros(self.driver_ran.load(Ordering::Relaxed)))
+        self.now().saturating_sub(self.driver_ran())
     }
 
     /// Time since the last contact with a leader. `None` if there was none since the start.

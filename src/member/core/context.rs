@@ -5,7 +5,6 @@ use super::input::DriverInput;
 use super::published::Published;
 use super::request_queue::RequestReceiver;
 use crate::limits::LogLimit;
-use crate::member::Status;
 use crate::member::alarms::Alarms;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
@@ -14,11 +13,14 @@ use crate::member::memory::MemoryBudget;
 use crate::member::peers::connections::Peers;
 use crate::member::stats::ServerStats;
 use crate::member::watch::{AppliedBatch, WatchDispatcher};
+use crate::member::{ServerError, Status};
 use crate::replica::{LogRead, Roster};
 use crate::storage::{Checkpoints, DataDir};
+use crate::system::supervisor::Supervisor;
 use crate::text::setting::Audience;
 use arc_swap::ArcSwap;
 use crossbeam_channel::Sender;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
@@ -50,6 +52,7 @@ pub(crate) struct DriverContext {
     pub checkpoints: Arc<Checkpoints>,
     pub stats: Arc<ServerStats>,
     pub alarms: Arc<Alarms>,
+    pub supervisor: Supervisor,
     /// Who reads the error with which the member stops.
     pub audience: Audience,
     /// For lines that say whether the cluster refuses writes.
@@ -62,6 +65,23 @@ pub(crate) struct DriverContext {
     pub _running: Sender<()>,
     /// Terms and cluster times in milliseconds, for the thread that saves them.
     pub saved_times: Sender<(u64, u64)>,
+}
+
+impl DriverContext {
+    /// Reads or writes a note, unless the directory is closed. The watchdog does not stop the member meanwhile.
+    pub(crate) fn with_data_dir<T>(&self, work: impl FnOnce(&DataDir) -> T) -> Option<T> {
+        let dir = self.data_dir.upgrade()?;
+        self.alarms.stall.uses_disk.store(true, Ordering::Relaxed);
+        let result = work(&dir);
+        self.alarms.stall.uses_disk.store(false, Ordering::Relaxed);
+        Some(result)
+    }
+
+    /// Fails if another thread or task has panicked, or if the watchdog has already stopped the member.
+    pub(crate) fn check_other_parts(&self) -> Result<(), ServerError> {
+        let panic = self.supervisor.panicked().map(ServerError::panic_of);
+        panic.or_else(|| self.alarms.stopped.get().cloned()).map_or(Ok(()), Err)
+    }
 }
 
 /// Settings of the driver.

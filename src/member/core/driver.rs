@@ -1,7 +1,7 @@
 //! Steps the replica with the inputs that arrive, and executes the effects that it returns.
 //!
-//! The driver never blocks on a disk or a socket. The inputs that arrive while it works are its next
-//! batch. So batches grow with the load, and a single client never waits for a batch to fill.
+//! The driver never blocks on a socket, and on the disk only for a rare note. The inputs that arrive while it works are
+//! its next batch. So batches grow with the load, and a single client never waits for a batch to fill.
 //!
 //! The connections to the other members run on the same thread, as tasks of the same runtime. The
 //! driver yields to them between two batches.
@@ -31,6 +31,7 @@ use crate::replica::{
 };
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
+use crate::system::thread_state::ThreadState;
 use crate::text::setting::Remedy;
 use futures_util::FutureExt as _;
 use raft::eraftpb::Message;
@@ -104,6 +105,9 @@ impl Driver {
     /// Runs until [`DriverInput::Stop`] or a failure. Returns the thread of the last checkpoint,
     /// which may still be writing.
     pub(crate) async fn run(mut self) -> BackgroundThread {
+        if let Some(file) = ThreadState::own_file() {
+            _ = self.context.alarms.stall.state_file.set(file);
+        }
         // After a panic, the driver is only dropped.
         let reason = match AssertUnwindSafe(self.run_batches()).catch_unwind().await {
             Ok(Ok(())) => ServerError::new(StopCause::Shutdown, "the member was stopped"),
@@ -124,6 +128,7 @@ impl Driver {
         let mut wake_at = self.flush()?;
         loop {
             let first = self.wait_for_input(wake_at.map_or(next_tick, |wake| wake.min(next_tick))).await;
+            self.context.check_other_parts()?;
             let before = self.replica.status();
             let stop = self.take_batch(first)?;
 

@@ -19,3 +19,4 @@ pub(crate) mod slow_requests;
 pub(crate) mod thread;
 pub(crate) mod view;
 pub(crate) mod waiters;
+pub(crate) mod watchdog;

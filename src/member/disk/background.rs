@@ -1,5 +1,6 @@
 //! Background threads that access the disk.
 
+use crate::system::supervisor;
 use std::thread::JoinHandle;
 
 /// A background thread, or none. Dropping it waits for the thread, so that nothing writes to the
@@ -8,8 +9,8 @@ use std::thread::JoinHandle;
 pub(crate) struct BackgroundThread(Option<JoinHandle<()>>);
 
 impl BackgroundThread {
-    pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Self {
-        let thread = std::thread::Builder::new().name(name.into()).spawn(crate::logging::in_span(work));
+    pub(crate) fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> Self {
+        let thread = supervisor::thread(name, work);
         Self(thread.inspect_err(|error| tracing::error!(%error, "could not start a background thread")).ok())
     }
 

@@ -47,7 +47,7 @@ impl Handle {
     pub(crate) async fn whole_state(&self) -> Result<State, BackendError> {
         let (reply, answer) = oneshot::channel();
         self.send(DriverInput::CloneState { reply })?;
-        answer.await.map_err(|_| BackendError::Stopped)?.ok_or(BackendError::LoadingSnapshot)
+        self.answer(answer).await?.ok_or(BackendError::LoadingSnapshot)
     }
 
     /// Returns a few megabytes of the committed entries after a position. Without a position, returns

@@ -19,7 +19,7 @@ const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
 
 impl Handle {
     pub(super) fn send(&self, input: DriverInput) -> Result<(), BackendError> {
-        self.running()?.driver.try_send(input).map_err(|error| match error {
+        self.responsive()?.driver.try_send(input).map_err(|error| match error {
             TrySendError::Full(_) => BackendError::Overloaded,
             TrySendError::Closed(_) => BackendError::Stopped,
         })
@@ -29,7 +29,7 @@ impl Handle {
     async fn change(&self, change: Change) -> Result<Changed, BackendError> {
         let (reply, answer) = oneshot::channel();
         self.send(DriverInput::Change { change, reply })?;
-        answer.await.unwrap_or(Err(BackendError::Stopped))
+        self.answer(answer).await?
     }
 
     /// Replaces the users and roles with a state that [`Auth::changed`] has returned. Returns

@@ -51,14 +51,14 @@ impl Handle {
         auth_revision: Option<u64>,
         user: Bytes,
     ) -> Result<Written, BackendError> {
-        let requests = &self.running()?.requests;
+        let requests = &self.responsive()?.requests;
         command.check_size()?;
         if self.is_worth_a_trial(command.value().map_or(0, Bytes::len)) {
             Box::pin(self.try_quotas(&command)).await?;
         }
         let (reply, answer) = oneshot::channel();
         requests.submit(Request::Write { command, auth_revision, user, submitted: Instant::now(), reply })?;
-        answer.await.unwrap_or(Err(BackendError::Stopped))
+        self.answer(answer).await?
     }
 
     /// Returns a snapshot of the keyspace to read from.
@@ -67,7 +67,8 @@ impl Handle {
             return Err(refusal);
         }
         if consistency == Consistency::Local {
-            return self.running()?.published.view().await;
+            let running = self.running()?;
+            return running.alarms.stall.limit(running.published.view()).await?;
         }
         self.submit_read(consistency).await.map(|(view, _)| view)
     }
@@ -82,9 +83,10 @@ impl Handle {
         }
         let running = self.running()?;
         if is_linearizable {
-            running.requests.join_barrier()?.wait().await.clone()?;
+            let barrier = running.requests.join_barrier()?;
+            running.alarms.stall.limit(barrier.wait()).await?.clone()?;
         }
-        running.published.view_when_polled().await
+        running.alarms.stall.limit(running.published.view_when_polled()).await?
     }
 
     /// Like [`Self::read`], for a client that reads `key`. The member may log the key if this is slow.
@@ -106,8 +108,8 @@ impl Handle {
     async fn submit_read(&self, consistency: Consistency) -> Result<(Arc<View>, Instant), BackendError> {
         let (reply, answer) = oneshot::channel();
         let fail_fast = consistency == Consistency::FailFast;
-        self.running()?.requests.submit(Request::Read { reply, fail_fast })?;
-        answer.await.unwrap_or(Err(BackendError::Stopped))
+        self.responsive()?.requests.submit(Request::Read { reply, fail_fast })?;
+        self.answer(answer).await?
     }
 
     /// Registers a watcher. It gets past events from the history, and then new events, without gaps
@@ -174,7 +176,7 @@ impl Handle {
     /// Replicates a v3 command. Returns its complete result when this member has applied it. A client
     /// needs a turn for a transaction with large ranges, because they are read on another thread.
     pub async fn write_v3(&self, mut write: v3::Write) -> Result<v3::Applied, V3Error> {
-        let requests = &self.running()?.requests;
+        let requests = &self.responsive()?.requests;
         write.check_size()?;
         let mut history = None;
         if write.reads_history() || self.summary().revision == 0 {
@@ -192,7 +194,7 @@ impl Handle {
         }
         let (reply, answer) = oneshot::channel();
         requests.submit(Request::WriteV3 { write, submitted: Instant::now(), reply })?;
-        let mut applied = answer.await.map_err(|_| BackendError::Stopped)??;
+        let mut applied = self.answer(answer).await??;
         if applied.is_complete() {
             return Ok(applied);
         }

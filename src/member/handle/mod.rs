@@ -28,13 +28,14 @@ use super::long_work::LongWork;
 use super::peers::connections::Peers;
 use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
+use crate::system::supervisor::Supervisor;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::{Request, Response};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{SetOnce, mpsc, watch};
+use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 
 /// Sends requests to a member. Clones are cheap and refer to the same member.
 #[derive(Clone)]
@@ -53,6 +54,7 @@ struct Shared {
     has_unused_token: AtomicBool,
     leftovers: SetOnce<Leftovers>,
     long_work: LongWork,
+    supervisor: Supervisor,
 }
 
 /// The parts of a member whose threads are running.
@@ -83,6 +85,7 @@ impl Handle {
             has_unused_token: AtomicBool::new(false),
             leftovers: SetOnce::new(),
             long_work: LongWork::new(),
+            supervisor: Supervisor::current(),
         }))
     }
 
@@ -94,8 +97,33 @@ impl Handle {
         &self.0.long_work
     }
 
+    /// For long-lived tasks that a request starts.
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.0.supervisor
+    }
+
     fn running(&self) -> Result<&Running, BackendError> {
         self.0.running.get().ok_or(BackendError::NoLeader)
+    }
+
+    /// Like [`Self::running`], for a new request to the core.
+    fn responsive(&self) -> Result<&Running, BackendError> {
+        if self.is_stalled() { Err(BackendError::Timeout) } else { self.running() }
+    }
+
+    /// Waits for the driver's answer to a request.
+    async fn answer<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, BackendError> {
+        self.running()?.alarms.stall.limit(answer).await?.map_err(|_| BackendError::Stopped)
+    }
+
+    /// Whether the core thread has stalled; see [`super::core::watchdog`].
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.running().is_ok_and(|running| running.alarms.stall.is_active())
+    }
+
+    /// Waits for [`Self::is_stalled`].
+    pub(crate) async fn stalled(&self) {
+        self.0.running.wait().await.alarms.stall.wait().await;
     }
 
     /// Asks another member for its `/v2/status`, through the peer port.
@@ -123,7 +151,7 @@ impl Handle {
         self.end().expect("the member was removed or has stopped")
     }
 
-    /// Waits until the driver has ended. It keeps running after a removal.
+    /// Waits until the driver has ended or is stuck. It keeps running after a removal.
     pub(crate) async fn driver_ended(&self) -> ServerError {
         self.0.running.wait().await.alarms.stopped.wait().await.clone()
     }

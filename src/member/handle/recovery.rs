@@ -20,12 +20,14 @@ impl Handle {
     pub(crate) async fn assess_recovery(&self) -> Result<Result<Survivors, Obstacle>, BackendError> {
         let (reply, asked) = oneshot::channel();
         self.send(DriverInput::Surveyed { reply })?;
-        let asked = asked.await.map_err(|_| BackendError::Stopped)?;
-        let reports = self.running()?.peers.reports(asked).await.ok_or(BackendError::Stopped)?;
+        let asked = self.answer(asked).await?;
+        let running = self.running()?;
+        let reports =
+            running.alarms.stall.limit(running.peers.reports(asked)).await?.ok_or(BackendError::Stopped)?;
 
         let (reply, assessment) = oneshot::channel();
         self.send(DriverInput::Assess { reports, reply })?;
-        assessment.await.map_err(|_| BackendError::Stopped)
+        self.answer(assessment).await
     }
 
     /// Raises the alarm `SPLIT` for some time, because this member belongs to another founding.

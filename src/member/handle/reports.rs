@@ -70,6 +70,11 @@ impl Handle {
         if may_lack_quorum(&status) {
             status.awaited_voters.clone_from(&running.alarms.lost_quorum.load().awaited_voters);
         }
+        if self.is_stalled() {
+            // The driver's last report is too old to rely on.
+            status =
+                Status { leader: 0, healthy: false, can_stop: false, reserve: None, outlook: None, ..status };
+        }
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
         status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
         status
@@ -113,6 +118,7 @@ impl Handle {
             () if active(&alarms.removed) => Some(BackendError::Removed),
             () if alarms.stopped.initialized() => Some(BackendError::Stopped),
             () if active(&alarms.suspended) => Some(BackendError::Suspended),
+            () if alarms.stall.is_active() => Some(BackendError::Timeout),
             () => None,
         }
     }

@@ -10,6 +10,7 @@ use crate::member::core::change::Change;
 use crate::member::core::input::DriverInput;
 use crate::proto::peer;
 use crate::replica::{Input, MemberChange, Refused, Roster};
+use crate::system::supervisor;
 use crate::transport::{ClaimedIdentity, Inbox, SnapshotSink};
 use arc_swap::ArcSwap;
 use raft::eraftpb::MessageType;
@@ -99,9 +100,7 @@ impl Inbox for MemberInbox {
         if let Err(TrySendError::Full(input)) = self.driver.try_send(input) {
             let driver = self.driver.clone();
             let send = move || drop(driver.blocking_send(input));
-            if let Err(error) =
-                std::thread::Builder::new().name("snapshot-sent".into()).spawn(crate::logging::in_span(send))
-            {
+            if let Err(error) = supervisor::thread("snapshot-sent", send) {
                 tracing::error!(%error, "could not start a thread to report that a snapshot was sent");
             }
         }

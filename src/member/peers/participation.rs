@@ -51,9 +51,7 @@ pub(crate) fn on_change(
     let suspended = matches!(change.now, Participation::Suspended(_));
     context.alarms.suspended.store(suspended, Ordering::SeqCst);
     // A restart must not end a suspension; see `restore_notes`.
-    if let Some(dir) = context.data_dir.upgrade() {
-        notes::save_objectors(&dir, applied.index, &change.objectors);
-    }
+    context.with_data_dir(|dir| notes::save_objectors(dir, applied.index, &change.objectors));
 
     let answers = describe_answers(change);
     match change.now {
@@ -129,10 +127,12 @@ fn leave(answers: &str, context: &DriverContext) {
 /// # Errors
 /// A note cannot be read.
 pub(crate) fn restore_notes(replica: &mut Replica, context: &DriverContext) -> Result<(), ServerError> {
-    if let Some(dir) = context.data_dir.upgrade() {
+    if let Some((recoveries, objectors)) =
+        context.with_data_dir(|dir| (notes::recoveries(dir), notes::objectors(dir)))
+    {
         let failed = |error: StorageError| ServerError::new(StopCause::Disk, error.to_string());
-        replica.restore_recoveries(notes::recoveries(&dir).map_err(failed)?);
-        replica.suspend_for(context.clock.now(), notes::objectors(&dir).map_err(failed)?);
+        replica.restore_recoveries(recoveries.map_err(failed)?);
+        replica.suspend_for(context.clock.now(), objectors.map_err(failed)?);
     }
     Ok(())
 }
@@ -163,9 +163,7 @@ pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
 
 fn stop_serving_diverged_state(answers: &str, applied: LogPosition, context: &DriverContext) {
     context.alarms.diverged.store(true, Ordering::SeqCst);
-    if let Some(dir) = context.data_dir.upgrade() {
-        notes::save_diverged(&dir, applied.index);
-    }
+    context.with_data_dir(|dir| notes::save_diverged(dir, applied.index));
     tracing::error!(
         index = applied.index,
         term = applied.term,
@@ -179,9 +177,7 @@ fn stop_serving_diverged_state(answers: &str, applied: LogPosition, context: &Dr
 /// Called when this member notices that it lacks log entries that it acknowledged (`missing`), and
 /// when it has received them again.
 pub(crate) fn on_missing_entries(missing: bool, context: &DriverContext) {
-    if let Some(dir) = context.data_dir.upgrade() {
-        notes::save_entries_missing(&dir, missing);
-    }
+    context.with_data_dir(|dir| notes::save_entries_missing(dir, missing));
     if missing {
         tracing::warn!(
             "this member lacks log entries that it acknowledged: its disk was restored from an older copy. It \

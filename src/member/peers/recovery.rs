@@ -8,8 +8,7 @@ use crate::text::setting::Audience;
 
 /// Saves the recoveries that this member has made or disputes.
 pub(crate) fn save(replica: &Replica, context: &DriverContext) {
-    let Some(dir) = context.data_dir.upgrade() else { return };
-    if let Err(error) = notes::save_recoveries(&dir, replica.recoveries()) {
+    if let Some(Err(error)) = context.with_data_dir(|dir| notes::save_recoveries(dir, replica.recoveries())) {
         tracing::error!(%error, "could not save that a recovery is disputed: do not restart this member");
     }
 }
@@ -26,7 +25,7 @@ pub(super) fn give_way(replica: &Replica, context: &DriverContext) -> ServerErro
         lost_entries: successor.lost_entries,
         heals: state.healing.is_some_and(|healing| healing.is_on),
     };
-    match context.data_dir.upgrade().map(|dir| notes::save_superseded(&dir, &superseded)) {
+    match context.with_data_dir(|dir| notes::save_superseded(dir, &superseded)) {
         Some(Err(error)) => {
             ServerError::new(StopCause::Disk, format!("cannot give way to {}: {error}", superseded.name))
         }

@@ -19,6 +19,7 @@ use crate::net::tcp::tune;
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
+use crate::system::supervisor;
 use crate::tls::Socket;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ impl Forwarder {
         Box::pin(agent.run(Host::Forwarder(&self.shared), Action::Pause(Duration::ZERO))).await?;
 
         let retire = self.retired.clone().drop_guard();
-        tokio::spawn(self.keep_route(agent.for_route()));
+        tokio::spawn(supervisor::task("route", self.keep_route(agent.for_route())));
         Ok(async move {
             handle.announced().await;
             while !handle.status().healthy {

@@ -8,6 +8,7 @@ use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH};
 use crate::server::StartError;
 use crate::server::config::Config;
+use crate::system::supervisor;
 use crate::tls::Listener;
 use crate::transport::{TransportConfig, serve_routes};
 use axum::Router;
@@ -17,7 +18,6 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tracing::Instrument as _;
 
 /// `quorate status` looks for this text.
 pub(crate) const NO_MEMBER_YET: &str = "this machine runs no member yet";
@@ -56,7 +56,7 @@ pub(crate) fn serve(
         std::future::pending::<()>().await;
     };
     let mut task = JoinSet::new();
-    task.spawn(answering.in_current_span());
+    task.spawn(supervisor::task("newcomer", answering));
     Ok(task)
 }
 

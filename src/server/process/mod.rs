@@ -31,15 +31,38 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The exit status after which the unit of systemd does not restart the daemon. A wrong flag has it too.
 const DO_NOT_RESTART: u8 = 2;
 
+/// Default limit of the threads that serve clients. Each costs memory, and all their writes pass through one core thread.
+const WORKERS_MAX: usize = 8;
+
+/// How long the daemon may take to stop after a signal, besides the election timeouts in which it passes on its roles.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// How long the exit waits for tokio's blocking threads, which a hanging disk may hold.
+const BLOCKING_WORK_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Runs a member until it fails or is removed from its cluster, or until a SIGTERM or SIGINT. Blocks.
 pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
     if let Err(error) = logging::init(&config.log_level, config.log_json, &config.log_outputs) {
         return fail(&error);
     }
+    let code = serve_with_log(config, warnings);
+    logging::flush();
+    code
+}
+
+fn serve_with_log(config: Config, warnings: Vec<String>) -> ExitCode {
     log_start(&config);
     raise_descriptor_limit();
+    // Each thread touches a few pages of its own, so huge ones multiply the memory of a small member.
+    if let Err(error) = crate::system::disable_huge_pages() {
+        tracing::warn!(%error, "could not turn off transparent huge pages; this member may need more memory");
+    }
     let mut runtime = Builder::new_multi_thread();
     runtime.enable_all().thread_name("clients");
+    // tokio reads this variable itself.
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        runtime.worker_threads(std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX));
+    }
     if config.batch_scheduling {
         runtime.on_thread_start(use_batch_scheduling);
     }
@@ -47,7 +70,27 @@ pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("cannot start the runtime: {error}")),
     };
-    runtime.block_on(run(config, warnings))
+    let code = runtime.block_on(run(config, warnings));
+    runtime.shutdown_timeout(BLOCKING_WORK_TIMEOUT);
+    code
+}
+
+/// Ends the process if it still runs `limit` after SIGTERM or SIGINT. A start blocks the main thread while it reads
+/// the disk, so that thread may never see the signal.
+async fn enforce_exit((mut terminate, mut interrupt): (Signal, Signal), limit: Duration) {
+    tokio::select! {
+        Some(()) = terminate.recv() => {}
+        Some(()) = interrupt.recv() => {}
+        else => return,
+    }
+    tokio::time::sleep(limit).await;
+    logging::print_failure("this member could not stop in time; check its disk");
+    logging::flush();
+    std::process::exit(1);
+}
+
+fn stop_signals() -> std::io::Result<(Signal, Signal)> {
+    Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
 }
 
 /// Sets the scheduling policy of the calling thread to `SCHED_BATCH`: the thread gets the same
@@ -91,13 +134,14 @@ fn fail(error: &str) -> ExitCode {
 }
 
 async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
-    let (mut terminate, mut interrupt) =
-        match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
-            (Ok(terminate), Ok(interrupt)) => (terminate, interrupt),
-            (Err(error), _) | (_, Err(error)) => {
-                return fail(&format!("cannot listen for signals: {error}"));
-            }
-        };
+    let ((mut terminate, mut interrupt), for_deadline) = match (stop_signals(), stop_signals()) {
+        (Ok(first), Ok(second)) => (first, second),
+        (Err(error), _) | (_, Err(error)) => return fail(&format!("cannot listen for signals: {error}")),
+    };
+    tokio::spawn(enforce_exit(
+        for_deadline,
+        EXIT_TIMEOUT.saturating_add(config.election_timeout.saturating_mul(6)),
+    ));
     let mut systemd = Systemd::from_env();
     systemd.takes_over = matches!(Way::of(&config), Way::TakeOver(_));
     // Without certificates, there is nothing to reload, and the signal ends the process when its

@@ -395,6 +395,7 @@ impl Report {
                 "caught-up" | "probation" if self.lacks_quorum => continue,
                 "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (network.md).",
                 "probation" => "Wait, and stop no other machine meanwhile (healing.md).",
+                "core" => "Restart it, unless it recovers or exits within a minute (failures.md).",
                 "disk" => "Check that disk, and what else writes to it (failures.md).",
                 _ => READ_LOG,
             };
@@ -417,6 +418,8 @@ impl Report {
                     COMPARE_SECRETS
                 } else if answer.has_just_started() || other.has_just_started() {
                     "Wait a few seconds, because one of them has just started."
+                } else if other.problems.contains_key("core") {
+                    continue; // that thread also serves the peer port
                 } else {
                     "Open the peer port in both directions (network.md)."
                 };

@@ -19,6 +19,7 @@ use super::queue::{Change, Receiver, queue};
 use crate::member::{BackendError, Consistency, Handle, Summary};
 use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
 use crate::store::Key;
+use crate::system::supervisor;
 use crate::tls::TlsFiles;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
@@ -129,14 +130,15 @@ async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyErr
     let (sender, changes) = queue(CHANGES_BYTES_MAX);
     let mut follower = JoinSet::new(); // ends the tasks when it is dropped
     let followed = Arc::clone(&etcd);
-    follower.spawn(async move { follow(&followed, seen + 1, &sender).await });
+    follower
+        .spawn(supervisor::task("follow-etcd", async move { follow(&followed, seen + 1, &sender).await }));
     let probed = Arc::clone(&etcd);
-    follower.spawn(async move {
+    follower.spawn(supervisor::task("probe-etcd", async move {
         loop {
             probed.probe().await;
             sleep(PROBE_INTERVAL).await;
         }
-    });
+    }));
     Copier { member, etcd, id, changes, held: None, seen, is_complete }.run().await
 }
 

@@ -20,6 +20,7 @@
 use super::tries::{Mac, Tries};
 use crate::auth::Auth;
 use crate::member::shares::{Budget, ClientId, Limits, Share};
+use crate::system::supervisor::Supervisor;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use argon2::{Argon2, PasswordHash};
 use crossbeam_channel::{Receiver, Sender};
@@ -45,6 +46,7 @@ pub(crate) struct Passwords {
     thread: Arc<tokio::sync::Mutex<()>>,
     /// Passes jobs to the thread; `None` if it could not be started.
     jobs: OnceLock<Option<Sender<(Job, Turn)>>>,
+    supervisor: Supervisor,
 }
 
 #[derive(Default)]
@@ -125,7 +127,14 @@ impl Passwords {
     pub(crate) fn new() -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
         let networks = Budget::new(Limits { connection: usize::MAX, address: 1, all: usize::MAX });
-        Self { key, shared: Arc::default(), networks, thread: Arc::default(), jobs: OnceLock::new() }
+        Self {
+            key,
+            shared: Arc::default(),
+            networks,
+            thread: Arc::default(),
+            jobs: OnceLock::new(),
+            supervisor: Supervisor::current(),
+        }
     }
 
     /// Returns the hash of a new password, or `None` if it cannot be computed.
@@ -198,7 +207,7 @@ impl Passwords {
         let jobs = self.jobs.get_or_init(|| {
             let (sender, jobs) = crossbeam_channel::unbounded();
             let shared = Arc::clone(&self.shared);
-            let started = std::thread::Builder::new().name("passwords".into()).spawn(move || run(&jobs, &shared));
+            let started = self.supervisor.thread("passwords", move || run(&jobs, &shared));
             match started {
                 Ok(_) => Some(sender),
                 Err(error) => {

@@ -105,7 +105,8 @@ impl Logins {
             return;
         }
         let (member, used, ttl_ms) = (member.clone(), Arc::clone(&self.used), self.granted_ms());
-        tokio::spawn(async move {
+        let supervisor = member.supervisor().clone();
+        tokio::spawn(supervisor.task("renew-tokens", async move {
             let mut hashes = vec![hash];
             while !hashes.is_empty() {
                 // After a failure, the next use of a token tries again.
@@ -114,6 +115,6 @@ impl Logins {
                 used.retain(|hash| hashes.binary_search(hash).is_err());
                 hashes = used.iter().take(BATCH_MAX).copied().collect();
             }
-        });
+        }));
     }
 }

@@ -8,6 +8,7 @@ use crate::server::start::peer_client::{PeerClient, read_json};
 use crate::server::start::strangers::{TAKEOVER_PATH, WAITS_FOR_SWAP};
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, StorageError, TAKEOVER_NOTE};
+use crate::system::supervisor;
 use crate::text::root_cause;
 use crate::tls::Listener;
 use crate::transport::{TransportConfig, serve_routes};
@@ -185,7 +186,7 @@ pub(super) fn load(dir: &DataDir) -> Result<Option<Answer>, StorageError> {
 pub(crate) fn routes(dir: &DataDir, handle: Handle) -> Result<Router, StorageError> {
     let Some(answer) = load(dir)? else { return Ok(Router::new()) };
     if let Some(founder) = &answer.vote {
-        tokio::spawn(warn_without_state(handle.clone(), founder.member));
+        tokio::spawn(supervisor::task("takeover", warn_without_state(handle.clone(), founder.member)));
     }
     let show = async move || {
         let summary = handle.summary();
