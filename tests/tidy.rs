@@ -424,6 +424,65 @@ fn the_exported_types_of_the_core_have_only_their_released_methods() {
     assert_eq!(methods, include_str!("programs/released_api/core_methods.txt").lines().collect::<Vec<_>>());
 }
 
+/// The files of a member that may start threads or tasks without `system::supervisor`.
+const UNSUPERVISED: &[&str] = &[
+    // The work serves one connection, request or lookup, which fails after a panic.
+    "frontend/port",
+    "frontend/shared/affinity.rs",
+    "frontend/shared/download.rs",
+    "frontend/shared/write_turns.rs",
+    "frontend/v3/grpc/gzip.rs",
+    "frontend/v3/services/queue.rs",
+    "net/resolver.rs",
+    "server/relay.rs",
+    "transport/connections.rs",
+    "transport/serve.rs",
+    "transport/snapshot/receiver.rs",
+    // The caller waits for the result.
+    "member/core/published.rs",
+    "member/core/thread.rs",
+    "server/peer_routes.rs",
+    "tls/port.rs",
+    "transport/verify.rs",
+    // The work outlives a member.
+    "server/hosted.rs",
+    "server/process/mod.rs",
+];
+
+fn has_unsupervised_work(code: &str) -> bool {
+    let code: String =
+        code.replace("fn spawn(", "").replace("BackgroundThread::spawn(", "").split_whitespace().collect();
+    let mut arguments = ["spawn(", "spawn_on("].into_iter().flat_map(|call| code.split(call).skip(1));
+    arguments.any(|argument| !argument.starts_with("supervisor"))
+}
+
+#[test]
+fn threads_and_long_lived_tasks_have_a_supervisor() {
+    assert!(
+        has_unsupervised_work("tokio::spawn(work)") && !has_unsupervised_work("set.spawn(supervisor::task(")
+    );
+    let src = root().join("src");
+    let folders = [
+        "discovery",
+        "frontend",
+        "logging",
+        "member",
+        "net",
+        "server",
+        "storage",
+        "tls",
+        "transfer",
+        "transport",
+    ];
+    let mut files: Vec<PathBuf> = folders.into_iter().flat_map(source_files).collect();
+    files.retain(|path| !UNSUPERVISED.iter().any(|allowed| path.starts_with(src.join(allowed))));
+    files.retain(|path| has_unsupervised_work(&read_without_tests(path)));
+    assert!(
+        files.is_empty(),
+        "start the threads and tasks of these files with `system::supervisor`: {files:#?}"
+    );
+}
+
 #[test]
 fn handlers_choose_no_thread() {
     for path in ["v2", "v3", "admin"].iter().flat_map(|name| source_files(&format!("frontend/{name}"))) {

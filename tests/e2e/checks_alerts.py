@@ -13,6 +13,7 @@ from disks import FaultyDisk
 from fleet import Fleet, wipe
 from keep_alives import Leases
 from operating import Archiver, endpoints, quorate
+from threads import frozen_core
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
 # Replaces the ranges of the rules, which are minutes or hours.
@@ -209,6 +210,9 @@ def alerts(ctx):
     for expression in dashboard_expressions():
         answer = prometheus.ask("/query?query=" + urllib.parse.quote(expression))
         expect(answer is not None and "result" in answer, f"Prometheus rejects {expression}")
+
+    with frozen_core(crowded):
+        prometheus.expect_alert("QuorateCoreStalled", crowded)
 
     overload_until_alert(ctx, prometheus, members)
     prometheus.set_targets(members)

@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -19,6 +20,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from checking import CheckFailed, eventually, expect, expect_equal
+from threads import thread_states
 
 START_TIMEOUT = 30.0
 # In seconds; longer than a leader election with default settings.
@@ -192,6 +194,7 @@ class Member:
 
     def kill(self):
         """Sends SIGKILL."""
+        self.wait_for_log()
         if self.alive:
             self.process.kill()
         self.process.wait()
@@ -226,8 +229,15 @@ class Member:
         except subprocess.TimeoutExpired:
             raise CheckFailed(f"{self.name} still runs after {timeout:g} s") from None
 
+    def wait_for_log(self):
+        """Waits until the daemon has written the lines that it has logged so far. Its threads for that sleep then."""
+        deadline = time.monotonic() + 10
+        while self.alive and {"R", "D"} & set(thread_states(self.process.pid, "logger").values()) and time.monotonic() < deadline:
+            time.sleep(0.002)
+
     def output(self):
         """The output since the last start."""
+        self.wait_for_log()
         text = self.log.read_text(errors="replace")
         return text[text.rindex("$ ") :].partition("\n")[2] if "$ " in text else text
 

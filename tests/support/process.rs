@@ -118,7 +118,19 @@ impl Process {
         }
     }
 
+    /// Whether the daemon still writes lines that it has logged. Otherwise, its threads for that sleep.
+    fn is_logging(&self) -> bool {
+        let threads = self.pid().and_then(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
+        threads.into_iter().flatten().flatten().any(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            stat.contains("(logger) R") || stat.contains("(logger) D")
+        })
+    }
+
     pub fn log_text(&self) -> String {
+        while self.is_logging() {
+            std::thread::sleep(Duration::from_millis(2));
+        }
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 

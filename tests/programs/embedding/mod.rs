@@ -7,6 +7,7 @@ mod healing;
 mod lifecycle;
 mod outages;
 mod recovery;
+mod stuck;
 mod views;
 
 use crate::client::{LONG, use_default_election_timeout};
