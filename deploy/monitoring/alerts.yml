@@ -43,6 +43,14 @@ groups:
           summary: "{{ $labels.instance }} is not healthy"
           description: http://{{ $labels.instance }}/readyz shows the reason.
 
+      # A stuck member restarts before the other alerts fire.
+      - alert: QuorateCoreStalled
+        expr: max_over_time(quorate_core_stalled{job="quorate"}[15m]) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The thread that runs Raft on {{ $labels.instance }} has stalled"
+          description: Check its disk and swap, and keep its log for a bug report (deploy/failures.md).
+
       - alert: QuorateAlarm
         expr: quorate_alarm{job="quorate"} == 1
         for: 1m
