@@ -1,9 +1,9 @@
 //! Counters of the calls of the v3 API, with the names and labels of etcd's metrics.
 
+use super::concurrent::Labeled;
 use crate::member::{DurationCounts, Durations, Labels, Metrics};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The names of gRPC's status codes, by number.
 pub(super) const CODES: [&str; 17] = [
@@ -74,21 +74,16 @@ impl MethodCounters {
 
 /// The counters of each method that was called.
 #[derive(Debug, Default)]
-pub(crate) struct CallCounters(Mutex<BTreeMap<&'static str, Arc<MethodCounters>>>);
+pub(crate) struct CallCounters(Labeled<&'static str, MethodCounters>);
 
 impl CallCounters {
     pub(super) fn of(&self, path: &'static str, kind: CallType) -> Arc<MethodCounters> {
-        let mut methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(
-            methods
-                .entry(path)
-                .or_insert_with(|| Arc::new(MethodCounters { path, kind, ..MethodCounters::default() })),
-        )
+        self.0.get_or_insert_with(path, || MethodCounters { path, kind, ..MethodCounters::default() })
     }
 
     pub(crate) fn write_metrics(&self, metrics: &mut Metrics) {
         type Counter = fn(&MethodCounters) -> &AtomicU64;
-        let methods = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let methods = self.0.all();
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
         let mut by_method = |name, help, counter: Counter| {
             metrics.counters(

@@ -3,11 +3,12 @@
 //! They count only the requests that this member has received since the process started.
 
 use super::call_counters::CallCounters;
+use super::concurrent::Labeled;
 use crate::store::Command;
 use hyper::StatusCode;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// An operation on the keyspace.
@@ -118,7 +119,7 @@ pub(crate) struct Counters {
     /// By [`RequestKind`].
     pub(crate) requests: [RequestCounters; RequestKind::NAMES.len()],
     /// Requests that are not for keys, by route and status.
-    routes: Mutex<BTreeMap<(&'static str, u16), u64>>,
+    routes: Labeled<(&'static str, u16), AtomicU64>,
     pub(crate) calls: CallCounters,
     stale_reads: AtomicU64,
     watches: AtomicU64,
@@ -159,13 +160,13 @@ impl Counters {
 
     /// Counts a request that is not for a key.
     pub(crate) fn count_route(&self, route: &'static str, status: StatusCode) {
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
-        *routes.entry((route, status.as_u16())).or_default() += 1;
+        let count = self.routes.get_or_insert_with((route, status.as_u16()), AtomicU64::default);
+        count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Numbers of these requests, by route and status.
     pub(crate) fn routes(&self) -> BTreeMap<(&'static str, u16), u64> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.routes.all().iter().map(|(label, count)| (*label, count.load(Ordering::Relaxed))).collect()
     }
 
     /// Number of writes that this member could not serve.

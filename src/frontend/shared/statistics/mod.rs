@@ -3,4 +3,5 @@
 pub(crate) mod activity;
 mod call_counters;
 pub(crate) mod calls;
+mod concurrent;
 pub(crate) mod counters;

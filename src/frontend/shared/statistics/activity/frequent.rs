@@ -14,14 +14,14 @@ const NAMES: usize = 64;
 /// Longer names are shortened to this length in bytes.
 const NAME_BYTES_MAX: usize = 512;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Frequent {
     hashes: Vec<u64>,
     /// In the same order as `hashes`.
     entries: Vec<Entry>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     name: Box<[u8]>,
     count: u64,

@@ -7,13 +7,15 @@
 mod frequent;
 pub(crate) mod page;
 
+use super::concurrent::Sharded;
 use crate::frontend::shared::state::{ConnectionState, RunningRequest};
 use crate::limits::LogLimit;
+use arc_swap::ArcSwap;
 use frequent::Frequent;
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The tables contain the requests of the current and of the last complete window.
@@ -26,18 +28,24 @@ const SAMPLE: u64 = 16;
 /// Maximum number of log lines in a minute about slow calls.
 const SLOW_LINES_PER_MINUTE: u32 = 10;
 
-/// The clients and keys with the most requests in a period.
-#[derive(Debug)]
-struct Window {
-    started: Instant,
+/// The clients and keys with the most requests.
+#[derive(Clone, Debug, Default)]
+struct Tables {
     requests: u64,
     clients: Frequent,
     keys: Frequent,
 }
 
+/// The requests of a period.
+#[derive(Clone, Debug)]
+struct Window {
+    started: Instant,
+    tables: Arc<Sharded<Tables>>,
+}
+
 impl Window {
     fn new(started: Instant) -> Self {
-        Self { started, requests: 0, clients: Frequent::default(), keys: Frequent::default() }
+        Self { started, tables: Arc::default() }
     }
 }
 
@@ -47,28 +55,15 @@ struct Windows {
     previous: Option<Window>,
 }
 
-impl Windows {
-    /// Begins a new window if the current one is complete. Returns whether it did.
-    fn advance(&mut self, now: Instant) -> bool {
-        let age = now.saturating_duration_since(self.current.started);
-        if age < WINDOW {
-            return false;
-        }
-        let complete = std::mem::replace(&mut self.current, Window::new(now));
-        self.previous = Some(complete).filter(|_| age < 2 * WINDOW);
-        true
-    }
-}
-
 /// Observes the requests of a server.
 #[derive(Debug)]
 pub(crate) struct Activity {
     /// Number of requests in the current window.
     seen: AtomicU64,
-    windows: Mutex<Windows>,
-    connections: Mutex<HashMap<u64, ConnectionState>>,
+    windows: ArcSwap<Windows>,
+    connections: Sharded<HashMap<u64, ConnectionState>>,
     /// The running calls of the v3 API. A connection may have many.
-    calls: Mutex<HashMap<u64, (RunningRequest, IpAddr)>>,
+    calls: Sharded<HashMap<u64, (RunningRequest, IpAddr)>>,
     next_number: AtomicU64,
     /// For the lines about slow calls.
     pub(super) slow_log: LogLimit,
@@ -79,9 +74,9 @@ impl Default for Activity {
         let windows = Windows { current: Window::new(Instant::now()), previous: None };
         Self {
             seen: AtomicU64::new(0),
-            windows: Mutex::new(windows),
-            connections: Mutex::default(),
-            calls: Mutex::default(),
+            windows: ArcSwap::from_pointee(windows),
+            connections: Sharded::default(),
+            calls: Sharded::default(),
             next_number: AtomicU64::new(0),
             slow_log: LogLimit::new(SLOW_LINES_PER_MINUTE),
         }
@@ -97,39 +92,51 @@ impl Activity {
             _ if is_in_sample(number) => SAMPLE,
             _ => return,
         };
-        let mut windows = lock(&self.windows);
-        if windows.advance(now) {
-            self.seen.store(0, Ordering::Relaxed);
-        }
-        windows.current.requests += weight;
+        let windows = self.windows_at(now);
+        let mut tables = windows.current.tables.lock(number);
+        tables.requests += weight;
         match client.to_canonical() {
-            IpAddr::V4(address) => windows.current.clients.add(&address.octets(), weight),
-            IpAddr::V6(address) => windows.current.clients.add(&address.octets(), weight),
+            IpAddr::V4(address) => tables.clients.add(&address.octets(), weight),
+            IpAddr::V6(address) => tables.clients.add(&address.octets(), weight),
         }
-        windows.current.keys.add(key, weight);
+        tables.keys.add(key, weight);
+    }
+
+    /// Begins a new window if the current one is complete.
+    fn windows_at(&self, now: Instant) -> Arc<Windows> {
+        let windows = self.windows.load_full();
+        let age = now.saturating_duration_since(windows.current.started);
+        if age < WINDOW {
+            return windows;
+        }
+        let previous = (age < 2 * WINDOW).then(|| windows.current.clone());
+        // If another request was faster, its window stays.
+        self.windows.compare_and_swap(&windows, Arc::new(Windows { current: Window::new(now), previous }));
+        self.seen.store(0, Ordering::Relaxed);
+        self.windows.load_full()
     }
 
     /// Lists a call, and returns its number.
     pub(super) fn begin_call(&self, request: RunningRequest, client: IpAddr) -> u64 {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        lock(&self.calls).insert(number, (request, client));
+        self.calls.lock(number).insert(number, (request, client));
         number
     }
 
     pub(super) fn name_call(&self, number: u64, key: &[u8]) {
-        if let Some((request, _)) = lock(&self.calls).get_mut(&number) {
+        if let Some((request, _)) = self.calls.lock(number).get_mut(&number) {
             *request = RunningRequest::new(request.kind, key, request.started);
         }
     }
 
     pub(super) fn end_call(&self, number: u64) -> Option<RunningRequest> {
-        lock(&self.calls).remove(&number).map(|(request, _)| request)
+        self.calls.lock(number).remove(&number).map(|(request, _)| request)
     }
 
     /// Lists the requests of a connection until the returned value is dropped.
     pub(crate) fn observe(self: &Arc<Self>, connection: ConnectionState) -> Observed {
         let id = self.next_number.fetch_add(1, Ordering::Relaxed);
-        lock(&self.connections).insert(id, connection);
+        self.connections.lock(id).insert(id, connection);
         Observed { activity: Arc::clone(self), id }
     }
 }
@@ -149,13 +156,9 @@ pub(crate) struct Observed {
 
 impl Drop for Observed {
     fn drop(&mut self) {
-        let connection = lock(&self.activity.connections).remove(&self.id);
+        let connection = self.activity.connections.lock(self.id).remove(&self.id);
         drop(connection); // after the lock was released
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -170,21 +173,30 @@ mod tests {
         for turn in 0..requests {
             activity.count([10, 0, 0, 1].into(), &keys[turn % keys.len()], now);
         }
-        let windows = lock(&activity.windows);
-        let near = |count: u64, expected: usize| count.abs_diff(expected as u64) * 20 < expected as u64;
-        let clients: Vec<(&[u8], u64)> = windows.current.clients.iter().collect();
-        assert!(matches!(clients[..], [(&[10, 0, 0, 1], count)] if near(count, requests)), "{clients:?}");
-        for (key, count) in windows.current.keys.iter() {
-            assert!(near(count, requests / keys.len()), "{} {count}", String::from_utf8_lossy(key));
+        let windows = activity.windows_at(now);
+        let mut sums: HashMap<Vec<u8>, u64> = HashMap::new();
+        for tables in windows.current.tables.shards() {
+            for (name, count) in tables.clients.iter().chain(tables.keys.iter()) {
+                *sums.entry(name.to_vec()).or_default() += count;
+            }
+        }
+        assert_eq!(sums.len(), keys.len() + 1);
+        for (name, count) in sums {
+            let expected = if name == [10, 0, 0, 1] { requests } else { requests / keys.len() };
+            assert!(count.abs_diff(expected as u64) * 20 < expected as u64, "{name:?} {count}");
         }
     }
 
     #[test]
     fn old_windows_are_dropped() {
-        let start = Instant::now();
-        let mut windows = Windows { current: Window::new(start), previous: None };
-        assert!(!windows.advance(start + WINDOW / 2) && windows.previous.is_none());
-        assert!(windows.advance(start + WINDOW) && windows.previous.is_some());
-        assert!(windows.advance(start + 4 * WINDOW) && windows.previous.is_none());
+        let activity = Activity::default();
+        let start = activity.windows.load().current.started;
+        let starts_after = |time: Duration| {
+            let windows = activity.windows_at(start + time);
+            (windows.previous.as_ref().map(|window| window.started), windows.current.started)
+        };
+        assert_eq!(starts_after(WINDOW / 2), (None, start));
+        assert_eq!(starts_after(WINDOW), (Some(start), start + WINDOW));
+        assert_eq!(starts_after(4 * WINDOW), (None, start + 4 * WINDOW));
     }
 }

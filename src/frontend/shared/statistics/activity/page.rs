@@ -1,6 +1,6 @@
 //! The content of `/debug/requests`.
 
-use super::{Activity, Window, lock};
+use super::{Activity, Tables};
 use crate::frontend::shared::state::RunningRequest;
 use crate::store::REGISTRY;
 use serde::Serialize;
@@ -49,14 +49,15 @@ struct Busy {
 impl Activity {
     pub(crate) fn page(&self, member: String) -> Page {
         let now = Instant::now();
-        let mut windows = lock(&self.windows);
-        windows.advance(now);
+        let windows = self.windows_at(now);
         let started = windows.previous.as_ref().map_or(windows.current.started, |window| window.started);
-        let shown = || windows.previous.iter().chain([&windows.current]);
-        let requests = shown().map(|window| window.requests).sum();
-        let clients = busiest(shown().flat_map(|window: &Window| window.clients.iter()), address);
-        let keys = busiest(shown().flat_map(|window: &Window| window.keys.iter()), shown_key);
-        drop(windows);
+        let mut shown: Vec<Tables> = Vec::new();
+        for window in windows.previous.iter().chain([&windows.current]) {
+            shown.extend(window.tables.shards().map(|tables| Tables::clone(&tables)));
+        }
+        let requests = shown.iter().map(|tables| tables.requests).sum();
+        let clients = busiest(shown.iter().flat_map(|tables| tables.clients.iter()), address);
+        let keys = busiest(shown.iter().flat_map(|tables| tables.keys.iter()), shown_key);
         let seconds = now.saturating_duration_since(started).as_secs_f64();
         Page {
             member,
@@ -71,14 +72,15 @@ impl Activity {
     }
 
     fn running(&self) -> Vec<Running> {
-        let connections = lock(&self.connections);
-        let mut running: Vec<_> = connections
-            .values()
-            .filter_map(|state| Some((state.running()?, state.client_address())))
-            .collect();
-        drop(connections);
+        let mut running: Vec<(RunningRequest, IpAddr)> = Vec::new();
+        for shard in self.connections.shards() {
+            running
+                .extend(shard.values().filter_map(|state| Some((state.running()?, state.client_address()))));
+        }
         running.retain(|(request, _)| request.kind != PATH && request.kind != GATEWAY);
-        running.extend(lock(&self.calls).values().cloned());
+        for shard in self.calls.shards() {
+            running.extend(shard.values().cloned());
+        }
         running.sort_unstable_by_key(|(request, _)| request.started);
         running.truncate(ROWS);
         let describe = |(request, client): (RunningRequest, IpAddr)| Running {
@@ -90,7 +92,7 @@ impl Activity {
     }
 }
 
-/// Adds the counts of several windows, and sorts the names by them.
+/// Adds the counts of several tables, and sorts the names by them.
 fn busiest<'a>(counts: impl Iterator<Item = (&'a [u8], u64)>, describe: fn(&[u8]) -> String) -> Vec<Busy> {
     let mut sums: HashMap<&[u8], u64> = HashMap::new();
     for (name, count) in counts {
