@@ -29,7 +29,7 @@ fn wait_for_no_problem(member: &Member) {
 
 fn new_token(service: &Single, size: usize) -> String {
     let url = service.connect().get(&format!("/new?size={size}")).unwrap().text();
-    url.replace("http://test", &service.client_url)
+    url.replace("http://localhost", &service.client_url)
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Request {
         bytes.extend(self.version.as_bytes());
         bytes.extend(b"\r\n");
         if !self.without_host {
-            bytes.extend(b"Host: test\r\n");
+            bytes.extend(b"Host: localhost\r\n");
         }
         for (name, value) in &self.headers {
             bytes.extend([name.as_bytes(), b": ", value, b"\r\n"].concat());

@@ -9,7 +9,7 @@ use super::state::ConnectionState;
 use crate::member::Member;
 use crate::net::url::HttpUrl;
 use hyper::HeaderMap;
-use hyper::header::{HOST, HeaderName};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderName};
 use std::net::IpAddr;
 
 /// A proxy sets this header to `https` if the client has connected to it with TLS.
@@ -25,17 +25,27 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// `None` if a request names no host with a port, or has come through a Unix socket.
+    /// `None` if a request does not show its URL, or has come through a Unix socket.
     pub(crate) fn of(headers: &HeaderMap, connection: &ConnectionState) -> Option<Self> {
-        let host = headers.get(HOST).filter(|_| !connection.uses_unix_socket())?.to_str().ok()?;
-        let uses_tls =
-            connection.is_encrypted() || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
-        let url = format!("{}://{host}", if uses_tls { "https" } else { "http" }).parse().ok();
-        Some(Self {
-            url: url.filter(HttpUrl::is_dialable)?,
-            is_local: connection.client_address().is_loopback(),
-        })
+        let url =
+            requested_url(headers, connection.is_encrypted()).filter(|_| !connection.uses_unix_socket())?;
+        Some(Self { url, is_local: connection.client_address().is_loopback() })
     }
+}
+
+fn requested_url(headers: &HeaderMap, is_encrypted: bool) -> Option<HttpUrl> {
+    let host = headers.get(HOST)?.to_str().ok()?;
+    let uses_tls = is_encrypted || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
+    let (scheme, port) = if uses_tls { ("https", 443) } else { ("http", 80) };
+    let url = format!("{scheme}://{host}").parse::<HttpUrl>().ok().or_else(|| {
+        // HTTP omits the default port. But a gRPC client may send just the name in the certificate, `_` replaces
+        // an invalid authority, and `localhost` is usual for a request that has no URL.
+        let is_grpc =
+            headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let url = format!("{scheme}://{host}:{port}").parse::<HttpUrl>().ok()?;
+        (!is_grpc && host != "_" && !url.is_loopback()).then_some(url)
+    });
+    url.filter(HttpUrl::is_dialable)
 }
 
 /// Returns the members with the client URLs that are valid for a client.
@@ -109,6 +119,26 @@ fn serves_only_its_machine(member: &Member) -> bool {
 
 fn parsed(urls: &[String]) -> impl Iterator<Item = HttpUrl> {
     urls.iter().filter_map(|url| HttpUrl::parse_peer(url).ok())
+}
+
+#[cfg(test)]
+#[test]
+fn a_host_without_a_port_means_the_default_port() {
+    for (host, is_encrypted, content_type, expected) in [
+        ("a", false, "", Some("http://a:80")),
+        ("[fd00::1]", true, "application/json", Some("https://[fd00::1]:443")),
+        ("a:1", false, "application/grpc", Some("http://a:1")),
+        ("a", true, "application/grpc", None),
+        ("a:0", false, "", None),
+        ("localhost", false, "", None),
+        ("_", false, "", None),
+        ("", false, "", None),
+    ] {
+        let mut headers = HeaderMap::new();
+        headers.insert(HOST, host.parse().unwrap());
+        headers.insert(CONTENT_TYPE, content_type.parse().unwrap());
+        assert_eq!(requested_url(&headers, is_encrypted).as_ref().map(HttpUrl::as_str), expected, "{host}");
+    }
 }
 
 #[cfg(test)]

@@ -96,7 +96,7 @@ fn all_members_with_new_addresses_find_each_other() {
 /// A running cluster of three that has formed with the returned discovery URL.
 fn start_with_discovery(service: &Single, dir: &TempDir) -> (Vec<Member>, String) {
     let url = service.connect().get("/new?size=3").unwrap().text();
-    let url = url.replace("http://test", &service.client_url);
+    let url = url.replace("http://localhost", &service.client_url);
     let mut members = new_members(QUORATE, dir.path(), 3);
     for member in &mut members {
         member.start(&url, FLAGS);

@@ -17,7 +17,7 @@ async fn a_real_etcd_forms_a_cluster_with_both_kinds_of_discovery_urls() {
     let created = service.connect().put(&format!("{path}/_config/size"), "value=2").unwrap();
     assert!(created.is_written(), "{}", created.text());
     for url in [
-        new_url.replace("//test", &format!("//{}", service.address)),
+        new_url.replace("//localhost", &format!("//{}", service.address)),
         format!("{}{path}", service.client_url),
     ] {
         let dir = TempDir::new().unwrap();
@@ -35,7 +35,7 @@ async fn a_real_etcd_forms_a_cluster_with_both_kinds_of_discovery_urls() {
 fn three_real_etcds_form_a_cluster() {
     let (service, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
     let url =
-        service.connect().get("/new?size=3").unwrap().text().replace("http://test", &service.client_url);
+        service.connect().get("/new?size=3").unwrap().text().replace("http://localhost", &service.client_url);
     let mut etcds = new_members("etcd", dir.path(), 3);
     for etcd in &mut etcds {
         etcd.start(&url, &ETCD_FLAGS);

@@ -14,7 +14,7 @@ async fn new_token(dir: &Path, size: u32) -> (Server, String) {
     let token =
         tokio::task::spawn_blocking(move || connection.get(&format!("/new?size={size}")).unwrap().text());
     // The URL has the host that the request has named.
-    let token = token.await.unwrap().replace("http://test", service.client_urls()[0].as_ref());
+    let token = token.await.unwrap().replace("http://localhost", service.client_urls()[0].as_ref());
     (service, token)
 }
 

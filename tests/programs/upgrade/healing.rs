@@ -28,7 +28,7 @@ fn record() {
     let service = Single::start(Product::Quorate, &[]);
     // The URL has the host that the request has named.
     let url = service.connect().get("/new?size=1").unwrap().text();
-    let token = format!("--discovery={}", url.replace("http://test", &service.client_url));
+    let token = format!("--discovery={}", url.replace("http://localhost", &service.client_url));
     let start = |name: &str| {
         let name = format!("--name={name}");
         Single::start(

@@ -23,7 +23,7 @@ fn record() {
     let service = Single::start(Product::Quorate, &[]);
     // The URL has the host that the request has named.
     let url = service.connect().get("/new?size=1").unwrap().text();
-    let token = format!("--discovery={}", url.replace("http://test", &service.client_url));
+    let token = format!("--discovery={}", url.replace("http://localhost", &service.client_url));
     let start = |name: &str, zone: &str| {
         let (name, zone) = (format!("--name={name}"), format!("--zone={zone}"));
         Single::start(Product::Quorate, &[DEFAULT_ELECTION, "--initial-cluster=", &token, &name, &zone])
