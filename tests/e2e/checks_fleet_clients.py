@@ -45,28 +45,29 @@ def lists_served(machine):
     return sum(map(float, re.findall(r'^grpc_server_handled_total\{.*"MemberList".*\} (\S+)$', text, re.MULTILINE)))
 
 
-def add_container(ctx, machine):
-    """Gives a machine the bridge of Docker. Returns the prefix for commands in a container behind it."""
-    hosts, namespace = ctx.fleet.hosts, f"{machine.prefix[-1]}c"
+def add_container(ctx, machine, network=17):
+    """Gives a machine a bridge of Docker. Returns the prefix for commands in a container behind it."""
+    hosts, namespace = ctx.fleet.hosts, f"{machine.prefix[-1]}c{network}"
+    bridge, link, gateway = f"docker{network}", f"veth{network}", f"172.{network}.0.1"
     hosts.ip("netns", "add", namespace)
     ctx.cleanups.append(lambda: ctx.run("ip", "netns", "delete", namespace))
     ctx.succeed(machine.prefix, f"""
-        ip link add docker0 type bridge; ip address add 172.17.0.1/16 dev docker0; ip link set docker0 up
-        ip link add veth0 type veth peer name eth0 netns {namespace}; ip link set veth0 master docker0 up
+        ip link add {bridge} type bridge; ip address add {gateway}/16 dev {bridge}; ip link set {bridge} up
+        ip link add {link} type veth peer name eth0 netns {namespace}; ip link set {link} master {bridge} up
     """)  # fmt: skip
     prefix = ("ip", "netns", "exec", namespace)
-    ctx.succeed(prefix, "ip address add 172.17.0.2/16 dev eth0; ip link set eth0 up; ip link set lo up")
+    ctx.succeed(prefix, f"ip address add 172.{network}.0.2/16 dev eth0; ip link set eth0 up; ip link set lo up; ip route add default via {gateway}")
     return prefix
 
 
 @check("fleet-serves-containers", timeout=200, modes=FLEET)
 def containers(ctx):
-    """The bridges appear after the daemons have started. The last machine only forwards."""
+    """The bridges appear after the daemons have started. The last machine only forwards, and also serves Compose."""
     setting, loop = blocks("Containers on the machines")
     members = ctx.static_cluster(extra=("-cluster-max-members", 4), env=settings_in(setting))
     fleet = ctx.fleet
     members.append(fleet.join())
-    forwarder = fleet.join(env=settings_in(setting))
+    forwarder = fleet.join(env=settings_in(blocks("Containers of Compose")[0]))
     wait_for_log([forwarder], FORWARDS)
     stranger = fleet.hosts.prefix(fleet.hosts.add())
     env = {"PATH": f"{os.path.dirname(ctx.programs['real-etcdctl'])}:{os.environ['PATH']}", "ETCDCTL_API": "2"}
@@ -82,6 +83,10 @@ def containers(ctx):
         expect(0 < ctx.get(members[1], f"/services/web/{machine.name}").node["ttl"] <= 60, "the key has no TTL")
         put_with_go(ctx, container, "http://172.17.0.1:4001", lambda: sum(map(lists_served, members)))
         ctx.succeed(container, "quorate status --endpoints 172.17.0.1:4001")
+
+        project = add_container(ctx, machine, 18)
+        code, output = ctx.shell(project, "curl --silent --fail --noproxy '*' http://172.17.0.1:4001/version")
+        expect_equal(code == 0, machine is forwarder, f"whether {machine.name} serves the second bridge ({output})")
 
         # Linux accepts packets for the address of a bridge on each interface.
         fleet.hosts.accept(fleet.number(machine), "firewall")

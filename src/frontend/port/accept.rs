@@ -158,8 +158,9 @@ async fn accept(
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);
     let is_tls_optional = is_in(&app.config.optional_tls_addresses);
-    let is_at = |bridge: &&IpNet| !is_monitor && own.is_some_and(|own| own.ip() == bridge.addr());
-    let bridge = app.config.container_bridges.iter().find(is_at);
+    let is_at = |bridge: &IpNet| !is_monitor && own.is_some_and(|own| own.ip() == bridge.addr());
+    let bridges = &app.config.container_bridges;
+    let is_at_bridge = bridges.iter().any(is_at);
     let own_slots =
         is_monitor.then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
     let slots = own_slots.as_ref().unwrap_or(slots);
@@ -171,10 +172,11 @@ async fn accept(
                 continue;
             }
         };
-        // Linux accepts packets for each of its addresses on every interface.
-        if let Some(bridge) = bridge.filter(|bridge| !bridge.contains(&address.ip())) {
+        // Linux accepts packets for each of its addresses on every interface. Containers on all bridges
+        // may use this one, because Docker's `host-gateway` is always the default bridge.
+        if is_at_bridge && !bridges.iter().any(|bridge| bridge.contains(&address.ip())) {
             if log_limit.allows() {
-                tracing::warn!(%address, %bridge, "refused a client from outside the network of this bridge");
+                tracing::warn!(%address, "refused a client from outside the networks in -container-bridges");
             }
             continue;
         }

@@ -112,7 +112,7 @@ pub struct ServeConfig {
     pub election_timeout: Duration,
     /// The addresses of the listeners that only serve metrics and health checks.
     pub metrics_addresses: Vec<SocketAddr>,
-    /// A listener at the address of one of these networks serves only that network.
+    /// A listener at the address of one of these networks serves only these networks.
     pub container_bridges: Vec<IpNet>,
     /// What the status shows of the cluster secret.
     pub secret_fingerprints: String,
