@@ -64,14 +64,8 @@ pub(crate) async fn listen(
         } else {
             // Another URL with the same port may be meant for IPv6.
             let is_alone = urls.iter().filter(|other| other.port() == url.port()).count() == 1;
-            let covers_both = like_etcd && is_alone && address.starts_with("0.0.0.0:");
-            let bound = async {
-                match covers_both.then(|| tcp::listen_on_both_families(url.port())) {
-                    Some(Ok(listener)) => Ok(listener),
-                    _ => bind(&address).await,
-                }
-            };
-            kept.open(&address, bound).await
+            let is_everywhere = address.starts_with("[::]:") || like_etcd && address.starts_with("0.0.0.0:");
+            kept.open(&address, bind(&address, is_alone && is_everywhere)).await
         };
         match bound.and_then(|socket| TcpListener::from_std(socket.into())) {
             Ok(socket) => listeners.push(listener(socket)),
@@ -86,7 +80,7 @@ pub(crate) async fn listen(
                      interfaces until it gets that address"
                 );
                 // This socket is not kept, because it must close when the address appears.
-                return match bind(&everywhere).await {
+                return match bind(&everywhere, everywhere.starts_with("[::]:")).await {
                     Ok(socket) => {
                         let wanted = wanted_addresses(&socket, url, urls).await;
                         Ok(vec![Listener { wanted, ..listener(socket) }])
@@ -174,10 +168,14 @@ async fn bind_socket(path: &str) -> io::Result<UnixListener> {
     UnixListener::bind(path)
 }
 
-/// Listens on the first available address of a host name.
-async fn bind(address: &str) -> io::Result<TcpListener> {
+/// Listens on the first available address of a host name. With `covers_both`, it first tries all addresses
+/// of IPv4 and IPv6.
+async fn bind(address: &str, covers_both: bool) -> io::Result<TcpListener> {
     let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the host name has no address");
     for address in lookup_host(address).await? {
+        if covers_both && let Ok(listener) = tcp::listen_on_both_families(address.port()) {
+            return Ok(listener);
+        }
         match tcp::listen(address) {
             Ok(listener) => return Ok(listener),
             Err(error) => failure = error,
