@@ -54,6 +54,7 @@ cargo_with_flag() {
 # train SERVER: the compiler makes code that has not run small instead of fast. So this covers both APIs, a secret and a restart.
 train() {
     local benchmark=(cargo bench --locked --target-dir "$target" --bench cluster -- --quorate-only --out "${1%/*}")
+    local advice="the training has failed: try again, or use PROFILE=dist"
     "$1" cert secret > "$1.secret"
     cat > "$1-with-secret" << 'END'
 #!/bin/sh
@@ -61,9 +62,10 @@ server=${0%-with-secret}
 ETCD_CLUSTER_SECRET_FILE=$server.secret exec "$server" "$@"
 END
     chmod +x "$1-with-secret"
-    "${benchmark[@]}" --quorate "$1" --rounds 1 --seconds 1
-    "${benchmark[@]}" --quorate "$1" --quick --faults catch-up
-    "${benchmark[@]}" --quorate "$1-with-secret" --rounds 1 --seconds 1 --v3 put1,put64,swap64,range64,put64-watched,pages,watchers,leases
+    "${benchmark[@]}" --quorate "$1" --rounds 1 --seconds 1 || fail "$advice"
+    "${benchmark[@]}" --quorate "$1" --quick --faults catch-up || fail "$advice"
+    "${benchmark[@]}" --quorate "$1-with-secret" --rounds 1 --seconds 1 --v3 put1,put64,swap64,range64,put64-watched,pages,watchers,leases ||
+        fail "$advice"
 }
 
 # The compiler in the PATH need not be rustup's.
@@ -88,6 +90,7 @@ build_with_profile() {
     # Old profiles do not match the new build.
     rm -rf "$profiles"
     mkdir -p "$profiles"
+    [ "$(stat --file-system --format %T "$profiles")" != tmpfs ] || fail "the training needs $target on a disk: set CARGO_TARGET_DIR, or PROFILE=dist"
     # The counters are already in the libraries, so the last step needs no optimization. With counters, rustc keeps unused functions,
     # and some of them call algorithms that our OpenSSL lacks. The second build warns that the profile of `main` does not match.
     cargo_with_flag "-Cprofile-generate=$profiles" rustc --bin quorate -- -Copt-level=0 -Clink-arg=-Wl,--gc-sections

@@ -15,6 +15,7 @@ import os
 import pathlib
 import re
 import subprocess
+import sys
 import tarfile
 import tempfile
 
@@ -116,6 +117,11 @@ def shared_libraries(program: pathlib.Path) -> list[pathlib.Path]:
     if b"NEEDED" not in output("readelf", "--dynamic", program.resolve()):
         return []
     return [pathlib.Path(path) for path in re.findall(r"(/\S+) \(0x", output("ldd", program.resolve()).decode())]
+
+
+def resolves_names_in_image(program: pathlib.Path) -> bool:
+    """Before 2.34, glibc loads its resolver at run time, so `shared_libraries` misses it."""
+    return all(b"GLIBC_2.34" in output("readelf", "--version-info", path) for path in shared_libraries(program) if path.name == "libc.so.6")
 
 
 def library_dependencies(*programs: pathlib.Path) -> str:
@@ -278,6 +284,9 @@ def main():
         archive.add_tree(tree, f"quorate-{version}/")
         write(f"quorate-{version}-linux-{ARCHES[arguments.arch]}.tar.gz", compressed(archive.content(), level))
         for kind, is_etcd3 in (("image", False), ("image-etcd3", True)):
+            if not resolves_names_in_image(arguments.programs / "quorate"):
+                print(f"package.py: warning: no {kind}, because it needs glibc 2.34 or a musl target to resolve names", file=sys.stderr)
+                continue
             write(f"quorate-{version}-{kind}-{arguments.arch}.tar", image(arguments.programs, tree, arguments.arch, version, epoch, level, is_etcd3))
         add_control_files(tree, arguments.arch, version)
         package = f"quorate_{version}_{arguments.arch}.deb"
