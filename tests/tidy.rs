@@ -367,6 +367,30 @@ fn the_tools_for_the_two_apis_do_not_import_each_other() {
     }
 }
 
+/// The defaults of the libraries fail with a slow name server, or with a silent first address.
+#[test]
+fn outgoing_connections_begin_in_the_module_net() {
+    for path in source_files("") {
+        let text = read_without_tests(&path);
+        let text: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+        let imported = text.split("use reqwest::").skip(1).filter_map(|rest| rest.split(';').next());
+        let has_short_name = imported.flat_map(use_paths).any(|name| name.starts_with("Client"));
+        let prefix = if has_short_name { "" } else { "reqwest::" };
+        let creates_client = ["Client::builder(", "Client::new(", "Client::default(", "ClientBuilder::new("]
+            .iter()
+            .any(|call| text.contains(&format!("{prefix}{call}")));
+        assert_eq!(creates_client, path.ends_with("net/http.rs"), "{}: use `http::builder`", path.display());
+
+        // The tool only probes its default endpoints, which are loopback addresses.
+        let may_connect = path.ends_with("net/tcp.rs") || path.ends_with("tools/ctl/settings.rs");
+        assert!(
+            may_connect || !text.contains("TcpStream::connect"),
+            "{}: use `tcp::connect`",
+            path.display()
+        );
+    }
+}
+
 #[test]
 fn requests_for_keys_pass_the_gate() {
     for (call, callers) in [

@@ -4,6 +4,7 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
+use crate::net::http;
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
 use crate::v2_client;
@@ -75,14 +76,8 @@ impl Service {
             return Err(bad("it contains no token".to_owned()));
         }
         let tls = if parsed.scheme() == "https" { tls } else { &TlsFiles::default() };
-        let client = discovery_client(tls, |builder| {
-            builder
-                .connect_timeout(Duration::from_secs(5))
-                .tcp_keepalive(Duration::from_secs(30))
-                .no_proxy()
-                .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-        });
-        let client = client.map_err(|error| bad(error_chain(&error)))?;
+        let builder = http::builder(Duration::from_secs(5)).tcp_keepalive(Duration::from_secs(30));
+        let client = discovery_client(tls, builder).map_err(|error| bad(error_chain(&error)))?;
         Ok(Self {
             client,
             url: url.trim_end_matches('/').to_owned(),

@@ -10,6 +10,9 @@
 //!
 //! A name server that responds quickly is asked for each attempt, so nothing is cached then.
 
+use super::tcp;
+use futures_util::future::select_all;
+use reqwest::Url;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
@@ -21,6 +24,9 @@ use tokio::time::timeout;
 
 /// The previous answer is used when a look-up has run for this long.
 const FRESH_WAIT: Duration = Duration::from_millis(250);
+
+/// How long [`await_first_answer`] lets a look-up run. Enough for two silent name servers.
+const FIRST_WAIT: Duration = Duration::from_secs(12);
 
 /// A longer look-up is logged.
 const SLOW: Duration = Duration::from_secs(2);
@@ -57,19 +63,32 @@ pub(crate) async fn resolve(host: &str, port: u16, patience: Duration) -> io::Re
 
 /// Connects to the first address of a host that accepts. `patience` is for [`resolve`].
 pub(crate) async fn connect(host: &str, port: u16, patience: Duration) -> io::Result<TcpStream> {
-    TcpStream::connect(&resolve(host, port, patience).await?[..]).await
+    tcp::connect(&resolve(host, port, patience).await?).await
 }
 
-/// [`resolve`] for reqwest, with this patience.
-pub(crate) struct Resolver(pub(crate) Duration);
+/// Waits until the host of one of these URLs has been looked up once, or needs no look-up.
+///
+/// A caller that tries each endpoint only once has no next attempt that could use a late answer.
+pub(crate) async fn await_first_answer(urls: &[Url]) {
+    let mut lookups = Vec::new();
+    for url in urls {
+        let Some(host) = url.domain() else { return };
+        let Some(patience) = first_wait_left(host) else { return };
+        lookups.push(Box::pin(resolve(host, 0, patience)));
+    }
+    if !lookups.is_empty() {
+        // The attempt to connect reports a failure.
+        _ = select_all(lookups).await;
+    }
+}
 
-impl reqwest::dns::Resolve for Resolver {
-    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
-        let patience = self.0;
-        Box::pin(async move {
-            let addresses = resolve(name.as_str(), 0, patience).await?;
-            Ok(Box::new(addresses.into_iter()) as reqwest::dns::Addrs)
-        })
+/// `None` if the first look-up of a host has ended, or has run for [`FIRST_WAIT`].
+fn first_wait_left(host: &str) -> Option<Duration> {
+    let hosts = HOSTS.lock().unwrap_or_else(PoisonError::into_inner);
+    match hosts.get(host).map(watch::Sender::borrow).as_deref() {
+        Some(Host { answer: Some(_), .. }) => None,
+        Some(Host { began: Some(began), .. }) => FIRST_WAIT.checked_sub(began.elapsed()),
+        _ => Some(FIRST_WAIT),
     }
 }
 
@@ -147,11 +166,13 @@ mod tests {
         };
         let address = |last| vec![SocketAddr::from(([10, 0, 0, last], 0))];
 
+        assert_eq!(first_wait_left("slow.test"), Some(FIRST_WAIT));
         let late = ask(Duration::ZERO).await.unwrap_err();
         assert!(late.kind() == io::ErrorKind::TimedOut && late.to_string().contains("slow.test"), "{late}");
         for last in [1, 2] {
             answer(Ok(address(last))).await;
             assert_eq!(ask(Duration::MAX).await.unwrap(), address(last));
+            assert_eq!(first_wait_left("slow.test"), None);
         }
         answer(Err(io::Error::other("unknown"))).await;
         assert_eq!(ask(Duration::MAX).await.unwrap_err().to_string(), "cannot look up slow.test: unknown");

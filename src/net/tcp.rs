@@ -1,6 +1,7 @@
-//! TCP sockets: their options, and listeners for an address that the machine does not have yet.
+//! TCP sockets: their options, outgoing connections, and listeners for an address that the machine does not have yet.
 
 use futures_util::future::select_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use std::io;
@@ -8,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum length of the accept queue. The kernel limits it to `net.core.somaxconn`. When a member
 /// fails, all of its watchers connect to the others at once, and a client whose SYN is dropped
@@ -22,6 +23,31 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// a watch at a dead machine would wait for hours.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBES_MAX: u32 = 3;
+
+/// [`connect`] has begun to try all addresses after this time, which is half of a peer's connect timeout.
+const CONNECT_SPREAD: Duration = Duration::from_millis(500);
+
+/// Connects to the address that accepts first. The caller must limit the time.
+///
+/// A machine that is down does not refuse a connection. So if an address is slow, the next one is tried
+/// in parallel, as in RFC 8305.
+pub(crate) async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let delay = CONNECT_SPREAD / addresses.len().max(1) as u32;
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the host name has no address");
+    let (mut untried, mut attempts) = (addresses.iter(), FuturesUnordered::new());
+    loop {
+        if let Some(&address) = untried.next() {
+            attempts.push(TcpStream::connect(address));
+        }
+        match timeout(delay, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            // A refusal shows that the host is up, which says more than an unreachable address.
+            Ok(Some(Err(error))) if failure.kind() != io::ErrorKind::ConnectionRefused => failure = error,
+            Ok(None) => return Err(failure),
+            _ => {}
+        }
+    }
+}
 
 /// Configures one side of a connection that is passed on.
 pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
@@ -145,4 +171,24 @@ async fn accept_any(sockets: &[TcpListener]) -> io::Result<(TcpStream, SocketAdd
         return std::future::pending().await;
     }
     select_all(sockets.iter().map(|socket| Box::pin(socket.accept()))).await.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_skips_silent_and_refusing_addresses() {
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        // Linux ignores further connections while the queue is full, as if the machine was down.
+        let silent = bind(any).unwrap().listen(0).unwrap();
+        let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
+        let (refusing, open) = (TcpSocket::new_v4().unwrap(), listen(any).unwrap());
+        refusing.bind(any).unwrap();
+        let addresses = [silent.local_addr(), refusing.local_addr(), open.local_addr()].map(Result::unwrap);
+
+        assert_eq!(connect(&addresses).await.unwrap().peer_addr().unwrap(), addresses[2]);
+        assert_eq!(connect(&addresses[1..2]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(connect(&[]).await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    }
 }

@@ -1,5 +1,6 @@
 //! Forwards TCP connections of clients to fixed addresses in turn, for `etcd gateway`. TLS passes through.
 
+use crate::net::resolver;
 use crate::net::tcp::tune;
 use crate::net::unix_socket::Acceptor;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -62,7 +63,7 @@ impl Relay {
 
     async fn forward(self: Arc<Self>, mut client: TcpStream) {
         for address in self.next_order() {
-            let Ok(Ok(mut member)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await else {
+            let Ok(Some(mut member)) = timeout(CONNECT_TIMEOUT, connect(&address)).await else {
                 self.note(&address, Some(Instant::now()));
                 continue;
             };
@@ -73,6 +74,12 @@ impl Relay {
             return;
         }
     }
+}
+
+/// Connects to `host:port`.
+async fn connect(address: &str) -> Option<TcpStream> {
+    let (host, port) = address.rsplit_once(':')?;
+    resolver::connect(host.trim_matches(['[', ']']), port.parse().ok()?, CONNECT_TIMEOUT).await.ok()
 }
 
 #[cfg(test)]

@@ -66,20 +66,14 @@ fn config(own: Option<CertifiedKey>, files: Option<&Arc<ClientFiles>>, servers: 
 
 /// Creates an HTTP client for the client port of another member or an etcd. It trusts `trusted_ca`,
 /// or else the system. It has the certificate of this member, because the other side may require one.
-pub(crate) fn http_client(
-    files: &TlsFiles,
-    configure: impl Fn(ClientBuilder) -> ClientBuilder,
-) -> Result<Client, TlsError> {
-    build(files, false, configure(Client::builder()))
+pub(crate) fn http_client(files: &TlsFiles, builder: ClientBuilder) -> Result<Client, TlsError> {
+    build(files, false, builder)
 }
 
 /// Like [`http_client`], for a discovery service. No setting names its authority, so the client
 /// trusts the system, as in etcd, and also `trusted_ca`, because the service may be a member.
-pub(crate) fn discovery_client(
-    files: &TlsFiles,
-    configure: impl Fn(ClientBuilder) -> ClientBuilder,
-) -> Result<Client, TlsError> {
-    build(files, true, configure(Client::builder()))
+pub(crate) fn discovery_client(files: &TlsFiles, builder: ClientBuilder) -> Result<Client, TlsError> {
+    build(files, true, builder)
 }
 
 fn build(paths: &TlsFiles, adds_system: bool, builder: ClientBuilder) -> Result<Client, TlsError> {

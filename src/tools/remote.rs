@@ -116,6 +116,7 @@ impl Remote {
         body: Bytes,
         wait: Duration,
     ) -> Result<Response, Unserved> {
+        self.client.await_lookup().await;
         let request = self.client.raw_request(method, &self.endpoints[0], self.path, query);
         let request =
             request.map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?;

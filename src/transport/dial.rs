@@ -1,7 +1,6 @@
 //! Opens connections to peers, and checks which member answers.
 
 use std::error::Error as _;
-use std::future::ready;
 use std::io;
 use std::iter::successors;
 use std::net::SocketAddr;
@@ -10,8 +9,6 @@ use std::time::{Duration, Instant};
 
 use axum::http::Uri;
 use futures_util::TryFutureExt as _;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use prost::Message as _;
 use tokio::net::TcpStream;
@@ -19,7 +16,7 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-use tower::{ServiceExt as _, service_fn};
+use tower::service_fn;
 
 use super::config::TransportConfig;
 use super::handshake::{self, status_text};
@@ -27,6 +24,7 @@ use super::keys::{Challenge, Purpose, signer};
 use super::logging::{error_text, one_line};
 use super::shared::{Shared, lock};
 use crate::net::resolver;
+use crate::net::tcp;
 use crate::net::unix_socket;
 use crate::net::url::HttpUrl;
 use crate::proto::peer::peer_client::PeerClient;
@@ -203,7 +201,7 @@ pub(super) async fn dial(url: &str, config: &TransportConfig, extra: Duration) -
     let connected = match (scheme, tls) {
         (Some("http"), None) => {
             endpoint
-                .connect_with_connector(service_fn(move |url| place.clone().open(url).map_ok(TokioIo::new)))
+                .connect_with_connector(service_fn(move |_: Uri| place.clone().open().map_ok(TokioIo::new)))
                 .await
         }
         (Some("http" | "https"), Some(tls)) => {
@@ -233,22 +231,18 @@ enum Place {
 
 impl Place {
     async fn resolve(url: &Uri, patience: Duration) -> Result<Self, String> {
-        // The connector adds the port.
-        let addresses = resolver::resolve(host(url).unwrap_or_default(), 0, patience).await;
+        let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+        let addresses = resolver::resolve(host(url).unwrap_or_default(), port, patience).await;
         addresses.map(Self::Addresses).map_err(|error| one_line(&error.to_string()))
     }
 
-    /// Tries both families of addresses at nearly the same time.
-    async fn open(self, url: Uri) -> io::Result<TcpStream> {
-        let addresses = match self {
+    async fn open(self) -> io::Result<TcpStream> {
+        let socket = match self {
             Self::Socket(path) => return unix_socket::connect(&path).await,
-            Self::Addresses(addresses) => addresses,
+            Self::Addresses(addresses) => tcp::connect(&addresses).await?,
         };
-        let resolver = service_fn(move |_: Name| ready(io::Result::Ok(addresses.clone().into_iter())));
-        let mut connector = HttpConnector::new_with_resolver(resolver);
-        connector.enforce_http(false);
-        connector.set_nodelay(true);
-        connector.oneshot(url).await.map(TokioIo::into_inner).map_err(io::Error::other)
+        socket.set_nodelay(true)?;
+        Ok(socket)
     }
 }
 
@@ -258,7 +252,7 @@ async fn connect_with_tls(
     place: Place,
     tcp_timeout: Duration,
 ) -> io::Result<TokioIo<SecureStream>> {
-    let socket = timeout(tcp_timeout, place.open(url.clone())).await??;
+    let socket = timeout(tcp_timeout, place.open()).await??;
     tls.connect(host(&url).unwrap_or_default(), socket).await.map(TokioIo::new)
 }
 

@@ -186,6 +186,11 @@ impl Client {
         self.raw_request(Method::GET, endpoint, "/v2/backup", if quorum { "" } else { "quorum=false" })
     }
 
+    /// Waits for a slow name server, so that it does not use up the time of the first request.
+    pub(crate) async fn await_lookup(&self) {
+        crate::net::resolver::await_first_answer(&self.transport.endpoints.urls()).await;
+    }
+
     /// Prepares a request to this endpoint, with the certificates and credentials of the client.
     pub(crate) fn raw_request(
         &self,

@@ -49,7 +49,7 @@ pub use error::{ApiError, EndpointError, Error, FailureKind};
 pub(crate) use error::{go_text, list_failures};
 pub(crate) use failover::Failover;
 pub use http::TracedRequest;
-pub(crate) use http_client::configure;
+pub(crate) use http_client::{CONNECT_TIMEOUT, http_builder};
 pub use types::{
     CommandVersions, Condition, DeleteOptions, GetOptions, Member, Node, Response, SetOptions, Version,
     WatchOptions,

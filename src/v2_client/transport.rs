@@ -7,6 +7,7 @@ use super::endpoints::Endpoints;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
+use crate::net::resolver;
 use crate::net::target_member::{self, Addressee};
 use crate::tls::ClientTls;
 use bytes::{Bytes, BytesMut};
@@ -114,6 +115,7 @@ impl Transport {
 
     async fn try_all(&self, request: &Request) -> Result<HttpResponse, Error> {
         let endpoints = self.endpoints.urls();
+        resolver::await_first_answer(&endpoints).await;
         let mut failures = Vec::new();
         for (i, at) in self.endpoints.failover.order(endpoints.len()).enumerate() {
             let attempt = self.try_unless_silent(&endpoints[at], request);
@@ -226,6 +228,8 @@ impl Transport {
         endpoint: &Url,
         request: &Request,
     ) -> Result<Result<HttpResponse, EndpointError>, Error> {
+        let lookup = resolver::await_first_answer(std::slice::from_ref(endpoint));
+        _ = tokio::time::timeout(self.settings.total_timeout.unwrap_or(Duration::MAX), lookup).await;
         self.send(&endpoint_name(endpoint), &request_url(endpoint, request), request, true).await
     }
 

@@ -5,6 +5,7 @@
 use super::call::{Call, Kind, Responses};
 use crate::net::resolver;
 use crate::net::target_member;
+use crate::net::tcp;
 use crate::tls::ClientTls;
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
@@ -202,7 +203,7 @@ async fn connect(
     let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let addresses =
         resolver::resolve(host, endpoint.port_or_known_default().unwrap_or_default(), timeout).await?;
-    let socket = tokio::time::timeout(timeout, TcpStream::connect(&addresses[..])).await??;
+    let socket = tokio::time::timeout(timeout, tcp::connect(&addresses)).await??;
     socket.set_nodelay(true)?;
     secure(Box::new(socket), host, tls).await
 }

@@ -4,6 +4,7 @@ use super::call::Kind;
 use super::link::{Failure, Link, Unreachable, connector, origin, uses_tls};
 use super::settings::{Endpoint, RetryPolicy, Settings};
 use crate::net::backoff::Backoff;
+use crate::net::resolver;
 use crate::v2_client::Endpoints;
 use futures_util::future::select_ok;
 use reqwest::Url;
@@ -144,6 +145,7 @@ impl Members {
         let urls = self.endpoints.urls();
         let link = match self.settings.retry_policy {
             RetryPolicy::OneRound => {
+                resolver::await_first_answer(&urls).await;
                 let at = current.next % urls.len();
                 current.next = at + 1;
                 let next = &urls[at];

@@ -7,12 +7,14 @@ import socket
 
 from checking import FLEET, check, expect, expect_equal
 from edition import enable_users, launchers
-from fleet import secret_file, wait_for, wait_for_log
+from fleet import new_token, plain_service, secret_file, wait_for, wait_for_log
 from hosts import Hosts
 from name_server import NameServer
 
 CONTAINERS = pathlib.Path(__file__).resolve().parents[2] / "deploy/containers"
 SILENT = "10.77.0.253"
+# The C library prefers the address that shares the longest prefix with its own. No host has this one, and it comes first.
+DEAD = "10.77.0.4"
 
 
 def give_file(ctx, hosts, name, text):
@@ -50,12 +52,26 @@ def wait_until_healthy(ctx, machines):
 
 @check("name-server-takes-five-seconds", timeout=300, modes=FLEET)
 def slow_name_server(ctx):
-    """The C library waits this long for the first server, before it asks the second one."""
+    """The C library waits this long for the first server, before it asks the second one. Each name also has a dead address."""
     hosts = with_silent_name_server(ctx)
-    records = {f"n{number}.example": hosts.address(number) for number in (1, 2, 3)}
+    records = {f"n{number}.example": f"{DEAD} 10.77.0.{100 + number}" for number in (1, 2, 3)}
+    records["discovery.example"] = f"{DEAD} {hosts.bridge_address}"
+    for number in (1, 2, 3):
+        ctx.succeed(hosts.prefix(number), f"ip address add 10.77.0.{100 + number}/24 dev eth0; ip neighbour add {DEAD} lladdr 02:00:00:00:00:01 dev eth0")
     ctx.cleanups.append(NameServer(hosts.bridge_address, records, {}).close)
     give_file(ctx, hosts, "resolv.conf", f"nameserver {SILENT}\nnameserver {hosts.bridge_address}\n")
-    machines = start_list(ctx, hosts, lambda number: f"n{number}.example")
+    _, url = plain_service(ctx, hosts.bridge_address)
+    named = url.replace(hosts.bridge_address, "discovery.example")
+    token = new_token(ctx, url, 1).replace(url, named)
+    flags = ("-name", "single", "-addr", "127.0.0.1:4002", "-peer-addr", f"{hosts.address(1)}:7002", "-discovery", token)
+    single = ctx.member("single", *flags, prefix=hosts.prefix(1)).start()
+    machines = start_list(ctx, hosts, lambda number: f"n{number}.example", "-peer-bind-addr", "0.0.0.0:7001")
+
+    # Each attempt is a new process, so it needs a first lookup.
+    for tool in ("health", "v2 ls", "ctl get /a"):
+        command = f"ETCDCTL_ENDPOINTS={named} quorate {tool}"
+        wait_for(lambda c=command: ctx.shell(hosts.prefix(2), c)[0] == 0, f"{command} succeeds")
+    wait_for(lambda: answers(ctx, single.prefix, "http://127.0.0.1:4002/health"), "the member with the token is healthy")
     wait_until_healthy(ctx, machines)
     for restarted in (machines[:1], machines):
         for machine in restarted:
@@ -121,6 +137,9 @@ def compose(ctx):
 def unspecified_address(ctx):
     """The edition serves both families, as etcd does. `quorate` opens no further port, but warns."""
     hosts, edition = with_only_ipv6(ctx, lambda number: f"n{number}"), launchers(ctx) / "etcd"
+    ctx.succeed(hosts.prefix(3), "echo 1 > /proc/sys/net/ipv6/bindv6only")
+    both = ctx.member("n3", "--listen-client-urls", "http://[::]:4001", "--advertise-client-urls", "http://n3:4001", prefix=hosts.prefix(3)).start()
+    wait_for(lambda: answers(ctx, both.prefix, "http://127.0.0.1:4001/health"), "[::] includes IPv4, whatever the system's default is")
     for number, program, serves_ipv6 in ((1, edition, True), (2, ctx.programs["quorate"], False)):
         flags = ("--listen-client-urls", "http://0.0.0.0:4001", "--advertise-client-urls", f"http://n{number}:4001")
         member = ctx.member(f"n{number}", *flags, program=program, prefix=hosts.prefix(number)).start()

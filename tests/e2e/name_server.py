@@ -12,11 +12,11 @@ def encode(name):
 
 
 class NameServer:
-    """Answers queries over UDP until it is closed. `hosts` maps names to IPv4 addresses, and `services` maps names to lists of
-    (host, port)."""
+    """Answers queries over UDP until it is closed. `hosts` maps names to IPv4 addresses, separated by spaces, and `services` maps
+    names to lists of (host, port)."""
 
     def __init__(self, address, hosts, services):
-        self.records = {(name, A): [socket.inet_aton(ip)] for name, ip in hosts.items()}
+        self.records = {(name, A): [socket.inet_aton(ip) for ip in ips.split()] for name, ips in hosts.items()}
         for name, servers in services.items():
             self.records[(name, SRV)] = [struct.pack(">HHH", 10, 1, port) + encode(host) for host, port in servers]
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

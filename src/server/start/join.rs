@@ -5,6 +5,7 @@
 //! can repeat both requests.
 
 use super::peer_client::{PeerClient, REQUEST_TIMEOUT, read_json};
+use crate::net::http;
 use crate::replica::MemberInfo;
 use crate::server::StartError;
 use crate::server::config::Config;
@@ -126,7 +127,8 @@ pub(crate) async fn request_standby(
         return Ok(());
     }
 
-    let client = tls::http_client(&config.client_tls, |client| client.timeout(REQUEST_TIMEOUT).no_proxy());
+    let client =
+        tls::http_client(&config.client_tls, http::builder(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT));
     let client = client.map_err(|error| error.to_string())?;
     let body = serde_json::json!({ "peerURLs": own_urls, "standby": true }).to_string();
     let mut failure =

@@ -1,6 +1,6 @@
 //! Asks the peer ports of other members, before this one has its transport.
 
-use crate::net::resolver::Resolver;
+use crate::net::http;
 use crate::server::config::HttpUrl;
 use crate::server::tls::TlsPorts;
 use crate::text::error_chain;
@@ -13,9 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Ends before [`REQUEST_TIMEOUT`], so that the error names the look-up.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -52,8 +49,7 @@ impl PeerClient {
         };
         let tls = port.map(|port| TlsPort::client_config(port));
         let builder = || {
-            let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
-            let builder = builder.dns_resolver(Resolver(LOOK_UP_TIMEOUT));
+            let builder = http::builder(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
             // Other hosts choose the URLs, and may spell the scheme differently.
             let builder = builder.https_only(self.tls.secret_for_calls.is_some());
             builder.tls_backend_preconfigured(tls.as_deref().cloned().unwrap_or_else(tls::unused_config))

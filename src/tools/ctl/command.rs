@@ -6,6 +6,7 @@ use super::line::Line;
 use super::methods::{Method, Reply};
 use super::printer::Printer;
 use super::settings::{self, Defaults, Settings};
+use crate::net::resolver;
 use crate::tools::cli::flags::Flag;
 use futures_util::future::LocalBoxFuture;
 use std::ops::RangeInclusive;
@@ -105,7 +106,14 @@ impl Context<'_> {
     fn connect(&self, is_lasting: bool) -> LocalBoxFuture<'_, Result<Cluster>> {
         Box::pin(async move {
             let settings = Rc::new(Settings::new(&self.line)?);
-            Cluster::new(settings, &settings::endpoint_names(&self.line, self.defaults).await?, is_lasting)
+            let names = settings::endpoint_names(&self.line, self.defaults).await?;
+            let cluster = Cluster::new(settings, &names, is_lasting)?;
+            // A silent name server would use up the default timeout. A timeout of the user includes the lookup.
+            if cluster.settings.command_timeout.is_none() {
+                let urls: Vec<_> = cluster.endpoints.iter().map(|endpoint| endpoint.url.clone()).collect();
+                resolver::await_first_answer(&urls).await;
+            }
+            Ok(cluster)
         })
     }
 

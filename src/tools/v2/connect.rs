@@ -111,17 +111,30 @@ fn trusts_dns(globals: &Parsed, env: Environment<'_>) -> bool {
 /// Creates a client from the global options and the environment.
 pub(super) async fn client(globals: &Parsed, env: Environment<'_>) -> Result<Client, Failure> {
     let discovered = discover(globals, env).await?;
-    build(globals, env, if discovered.is_empty() { endpoints(globals, env) } else { discovered })
+    let client =
+        build(globals, env, if discovered.is_empty() { endpoints(globals, env) } else { discovered })?;
+    await_lookup(globals, &client).await;
+    Ok(client)
+}
+
+fn total_timeout(globals: &Parsed) -> Option<Duration> {
+    globals.duration("total-timeout").or(globals.duration("command-timeout"))
+}
+
+/// A silent name server would use up the default timeout. A timeout of the user includes the lookup.
+async fn await_lookup(globals: &Parsed, client: &Client) {
+    if total_timeout(globals).is_none() {
+        client.await_lookup().await;
+    }
 }
 
 fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Result<Client, Failure> {
     let given = Given { flags: &|name| globals.text(name).map(str::to_owned), env };
-    let total = globals.duration("total-timeout").or(globals.duration("command-timeout"));
     let timeout = globals.duration("timeout").or(globals.duration("dial-timeout")).unwrap_or(TIMEOUT);
     let mut builder = Client::builder()
         // As in etcd's tool, zero disables `--timeout` but makes `--total-timeout` expire at once.
         .timeout((!timeout.is_zero()).then_some(timeout))
-        .total_timeout(total.unwrap_or(TOTAL_TIMEOUT));
+        .total_timeout(total_timeout(globals).unwrap_or(TOTAL_TIMEOUT));
     let identity = match (given.get(&CERT), given.get(&KEY)) {
         (None, None) => None,
         (Some(cert), Some(key)) => Some((cert, key)),
@@ -172,6 +185,8 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
             // etcd 0.4 does not have `/v2/members`, but serves keys.
             Ok(()) | Err(_) => {}
         }
+        // The members may have announced other names.
+        await_lookup(globals, &client).await;
         if debug {
             print_stderr(format_args!("got endpoints({}) after sync", client.endpoints().join(",")));
         }

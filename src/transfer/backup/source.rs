@@ -140,6 +140,7 @@ impl<'a> Source<'a> {
     }
 
     async fn request(&self, endpoint: &str) -> Result<reqwest::Response, String> {
+        self.client.await_lookup().await;
         let request = self.client.backup_request(endpoint, !self.local).map_err(|error| error.to_string())?;
         let response = tokio::time::timeout(CONNECT_TIMEOUT + IDLE_TIMEOUT, request.send()).await;
         let mut response = response

@@ -127,7 +127,8 @@ impl Etcd {
     /// # Errors
     /// A certificate cannot be read.
     pub(crate) fn new(urls: &[String], authorization: &str, tls: &TlsFiles) -> Result<Self, EtcdError> {
-        let client = tls::http_client(tls, v2_client::configure).map_err(Arc::new)?;
+        let builder = v2_client::http_builder(v2_client::CONNECT_TIMEOUT);
+        let client = tls::http_client(tls, builder).map_err(Arc::new)?;
         let authorization = HeaderValue::from_str(authorization).ok().filter(|value| !value.is_empty());
         Ok(Self {
             urls: urls.to_vec(),
