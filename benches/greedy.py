@@ -3,7 +3,8 @@
 
 Every 10 ms, the well-behaved client puts a key that it watches, with a lease that it renews every 100 ms. It does not wait
 for responses, so a stall counts for all requests that it delays. Both clients use the leader, from the same address.
-The run fails if Quorate returns an error to this client, has an election, or has a higher p99 than etcd.
+Runs of the two products alternate. The table has the median p99 and the total of each count. The benchmark fails if Quorate's
+median is higher than etcd's, or if Quorate returns an error to this client or has an election in any run.
 
     cargo build --release
     target/e2e-venv/bin/python benches/greedy.py --quorate target/release/quorate --etcd target/v3/etcd
@@ -14,6 +15,7 @@ import contextlib
 import dataclasses
 import multiprocessing
 import queue
+import statistics
 import struct
 import sys
 import threading
@@ -124,18 +126,27 @@ def measure(program: str, port: int, name: str, seconds: float) -> Result:
     return result
 
 
+def summarize(runs: list[Result]) -> Result:
+    """Adds the counts, because a median would hide an error in one run."""
+    latencies, *counts = zip(*map(dataclasses.astuple, runs), strict=True)
+    return Result(statistics.median(latencies), *map(sum, counts))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", type=optimized, required=True, metavar="PATH")
     parser.add_argument("--etcd", required=True, metavar="PATH", help="etcd 3.7")
-    parser.add_argument("--seconds", type=float, default=4, help="for each greedy client and product")
+    parser.add_argument("--seconds", type=float, default=4, help="the length of one run")
+    parser.add_argument("--runs", type=int, default=5, help="for each greedy client and product")
     parser.add_argument("--port", type=int, default=23900, help="the first of six ports")
     parser.add_argument("--only", choices=list(CLIENTS), action="append")
     arguments = parser.parse_args()
-    print("| greedy client | product | p99 | errors | elections | greedy rounds | greedy errors |\n| --- | --- |" + " ---: |" * 5)
+    print("| greedy client | product | median p99 | errors | elections | greedy rounds | greedy errors |\n| --- | --- |" + " ---: |" * 5)
     failed = []
     for name in arguments.only or CLIENTS:
-        ours, theirs = (measure(program, arguments.port, name, arguments.seconds) for program in (arguments.quorate, arguments.etcd))
+        programs = [arguments.quorate, arguments.etcd] * arguments.runs
+        runs = [measure(program, arguments.port, name, arguments.seconds) for program in programs]
+        ours, theirs = summarize(runs[::2]), summarize(runs[1::2])
         for product, result in ("Quorate", ours), ("etcd", theirs):
             counts = " | ".join(map(str, dataclasses.astuple(result)[1:]))
             print(f"| {name} | {product} | {result.p99_ms:.0f} ms | {counts} |", flush=True)

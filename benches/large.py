@@ -3,8 +3,9 @@
 
     target/e2e-venv/bin/python benches/large.py --quorate target/release/quorate
 
-Needs root, 24 GiB of memory and 55 GB of disk. Each scenario runs at a tenth of its size, and then whole. It fails if a write is
-lost, if there is an election without a fault, if the kernel kills a process, or if time or memory grow faster than the data.
+Needs root, 24 GiB of memory and 55 GB of disk. Each scenario alternates between a tenth of its size and its full size. It fails if a
+write is lost, if there is an election without a fault, if the kernel kills a process, or if the median time or memory grows faster than
+the data.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import json
 import os
 import shutil
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -222,6 +224,10 @@ def measure(args: argparse.Namespace, name: str, scale: float) -> dict[str, Cost
     return run.costs
 
 
+def medians(runs: list[dict[str, Cost]]) -> dict[str, Cost]:
+    return {step: Cost(**{field: statistics.median(getattr(run[step], field) for run in runs) for field in GROWTH_MAX}) for step in runs[0]}
+
+
 def compare(tenth: dict[str, Cost], whole: dict[str, Cost]) -> list[str]:
     """Prints a table. Returns the figures that grow too fast."""
     print("\n| step | seconds | processor seconds | memory, MiB |\n| --- | ---: | ---: | ---: |")
@@ -240,6 +246,7 @@ def main() -> None:
     parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="default: all")
     parser.add_argument("--scale", type=float, default=1, help="a factor for all sizes")
+    parser.add_argument("--runs", type=int, default=3, help="for each scenario and size")
     parser.add_argument("--memory-max-gib", type=float, default=18, help="upper bound of a member's limit")
     parser.add_argument("--keep-free-gb", type=float, default=8, help="stop if the disk has less free space")
     parser.add_argument("--data", help="directory for the members' data, on a real disk")
@@ -249,7 +256,8 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     too_fast = []
     for name in args.scenario or SCENARIOS:
-        too_fast += [f"{name}, {figure}" for figure in compare(measure(args, name, args.scale / 10), measure(args, name, args.scale))]
+        runs = [measure(args, name, scale) for scale in [args.scale / 10, args.scale] * args.runs]
+        too_fast += [f"{name}, {figure}" for figure in compare(medians(runs[::2]), medians(runs[1::2]))]
     if too_fast:
         sys.exit("these figures grow faster than the data:\n" + "\n".join(too_fast))
 
