@@ -18,6 +18,7 @@ fail() {
 grep -qx "version = \"$version\"" Cargo.toml || fail "Cargo.toml has another version"
 [ -e "tests/recorded/$version.tar.gz" ] || fail "tests/recorded/$version.tar.gz is missing"
 if git rev-parse --quiet --verify "refs/tags/v$version" > /dev/null; then fail "the tag v$version exists"; fi
+# Also fails if the product has changed since a step that must run on the final source.
 python3 -B tests/release/main.py --check || fail "run \`tests/run release\`, and commit its record"
 # The section of this version, up to the next one.
 notes=$(awk -v heading="## $version" 'index($0, "## ") == 1 { found = index($0, heading " ") == 1; next } found' CHANGELOG.md)

@@ -5,17 +5,26 @@ import re
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 import record
 
 PAGE = "benches/results/release.md"
+# The product source, as git pathspecs: what the binaries and the crates are compiled from, without documents and test files.
+PRODUCT = [
+    *("src", "proto", "Cargo.toml", "Cargo.lock", ".cargo"),
+    *(":!*.md", ":!*/screenshot.png", ":!*/tests/*", ":!*/tests.rs", ":!*_tests.rs"),
+]
 
 
 class Suite:
-    """`steps` has the command of each step. Several suites may run different steps in one clone."""
+    """`steps` has the command of each step. Those in `final` must pass on the final product source.
 
-    def __init__(self, root, steps, logs):
-        self.root, self.steps, self.logs = root, steps, logs
+    Several suites may run different steps in one clone.
+    """
+
+    def __init__(self, root, steps, final, logs):
+        self.root, self.steps, self.final, self.logs = root, steps, final, logs
 
     def git(self, *arguments):
         return subprocess.run(["git", *arguments], cwd=self.root, capture_output=True, text=True, check=False)
@@ -24,30 +33,38 @@ class Suite:
         found = re.search(r'^version = "(.*)"$', self.git("show", f"{commit}:Cargo.toml").stdout, re.MULTILINE)
         return found and found[1]
 
+    def source(self, commit):
+        return record.OUTDATED if self.git("diff", "--quiet", commit, "HEAD", "--", *PRODUCT).returncode else record.CURRENT
+
     def rows(self, page):
-        """Rows of other versions and branches do not count."""
+        """Rows of other versions and branches do not count. Git decides which rows are outdated, whatever the page says."""
 
         def counts(commit):
             return self.git("merge-base", "--is-ancestor", commit, "HEAD").returncode == 0 and self.version(commit) == self.version("HEAD")
 
-        return {step: row for step, row in record.parse(page).items() if counts(row.commit)}
+        return {step: replace(row, source=self.source(row.commit)) for step, row in record.parse(page).items() if counts(row.commit)}
 
     def present_rows(self):
         return self.rows((self.root / PAGE).read_text())
 
     def remaining(self):
         rows = self.present_rows()
-        return [step for step in self.steps if step not in rows or rows[step].result != record.PASSED]
+        passed = {step for step, row in rows.items() if row.outcome == record.PASSED and not record.problem(row, step in self.final)}
+        return [step for step in self.steps if step not in passed]
 
     def problems(self):
-        return record.problems(self.steps, self.present_rows())
+        """What keeps the version from being released."""
+        rows = self.present_rows()
+        return [f"{step}: {text}" for step in self.steps if (text := record.problem(rows.get(step), step in self.final))]
 
-    def save(self, step, row):
-        """With the row `None`, the step is open again."""
+    def save(self, step, commit, minutes, result):
+        """Replaces the step's row, but keeps its failures. Also marks the other rows that are outdated."""
         with (self.root / PAGE).open("r+") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             page = file.read()
-            page = record.render(page, self.steps, self.rows(page) | {step: row})
+            rows = self.rows(page)
+            rows[step] = record.Row(commit, minutes, result, self.source(commit), rows[step].failures() if step in rows else "")
+            page = record.render(page, self.steps, rows)
             file.seek(0)
             file.write(page)
             file.truncate()
@@ -65,13 +82,13 @@ class Suite:
         self.logs.mkdir(parents=True, exist_ok=True)
         print(f"{step}: {self.steps[step]} > {log}", flush=True)
         # An interrupted repetition must not leave the earlier success.
-        self.save(step, None)
+        self.save(step, commit, "", record.OPEN)
         with log.open("w") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
             code = subprocess.run(self.steps[step], shell=True, cwd=self.root, check=False, **streams).returncode
         if self.commit() != commit:
             sys.exit(f"the commit has changed during the step {step}; run the suite in a clone of its own")
-        row = record.Row(commit, f"{(time.monotonic() - began) / 60:.1f}", record.result(code, log.read_text(errors="replace")))
-        self.save(step, row)
-        print(f"{step}: {row.result} ({row.minutes} min)", flush=True)
-        return row.result != record.FAILED
+        minutes, result = f"{(time.monotonic() - began) / 60:.1f}", record.result(code, log.read_text(errors="replace"))
+        self.save(step, commit, minutes, result)
+        print(f"{step}: {result} ({minutes} min)", flush=True)
+        return not result.startswith(record.FAILED)

@@ -6,6 +6,7 @@ import pathlib
 import tempfile
 import unittest
 
+import main
 import record
 from suite import PAGE, Suite
 
@@ -23,11 +24,12 @@ class SuiteTest(unittest.TestCase):
         self.root = directory / "clone"
         (self.root / PAGE).parent.mkdir(parents=True)
         (self.root / PAGE).write_text(f"# Text\n\n{record.HEAD}")
-        self.suite = Suite(self.root, dict(STEPS), directory / "logs")
+        self.suite = Suite(self.root, dict(STEPS), {"good"}, directory / "logs")
         self.suite.git("init")
         self.commit("Cargo.toml", 'version = "1.0.0"\n')
 
     def commit(self, name, text):
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
         (self.root / name).write_text(text)
         self.suite.git("add", ".")
         self.suite.git("-c", "user.name=test", "-c", "user.email=", "commit", "--message", name).check_returncode()
@@ -73,6 +75,50 @@ class SuiteTest(unittest.TestCase):
         self.suite.steps["good"] = "touch change"
         self.assertRaises(SystemExit, self.suite.run, "good")
         self.assertEqual(self.suite.problems(), ["good: open"])
+
+    def written_rows(self):
+        return record.parse((self.root / PAGE).read_text())
+
+    def test_a_product_change_reopens_the_final_steps_and_marks_the_others(self):
+        self.complete()
+        for name in "src/core/lib.rs", "src/page/view.js", "proto/peer.proto", "Cargo.lock":
+            tested = self.suite.commit()
+            self.commit(name, "changed")
+            self.assertEqual(self.suite.problems(), [f"good: the product has changed since {tested}"])
+            self.assertEqual(self.resume(), {"good": True, "lacking": True})
+            self.assertEqual(self.suite.problems(), [])
+            self.assertEqual([row.source for row in self.written_rows().values()], ["current", "outdated", "current"])
+
+    def test_documents_and_tests_are_not_the_product(self):
+        self.complete()
+        for name in "CHANGELOG.md", "src/README.md", "tests/run", "src/core/tests/sim/main.rs", "src/tls/tests.rs", "src/a_tests.rs":
+            self.commit(name, "changed")
+            self.assertEqual(self.suite.problems(), [], name)
+
+    def test_a_final_step_cannot_be_left_out(self):
+        self.complete()
+        self.suite.final.add("lacking")
+        self.assertEqual(self.suite.problems(), ["lacking: not run: needs a / b"])
+
+    def test_the_record_keeps_the_seeds_of_failed_runs(self):
+        self.complete()
+        for command, problems in (
+            ("echo seeds 1..5; false", ["good: failed (seeds 1..5)"]),
+            ("echo seeds 5..9", ["good: failed (seeds 5..9)"]),
+            ("echo seeds 9..13; echo seeds 9..13 passed; echo durations", []),
+        ):
+            self.suite.steps["good"] = command
+            self.assertEqual(self.suite.run("good"), not problems)
+            self.assertEqual(self.suite.problems(), problems)
+        row, commit = self.written_rows()["good"], self.suite.commit()
+        self.assertEqual(row.result, "passed (seeds 9..13)")
+        self.assertEqual(row.earlier_failures, f"{commit} (seeds 1..5), {commit} (seeds 5..9)")
+        self.assertNotIn("good", self.suite.remaining())
+
+    def test_the_real_record_lists_all_steps(self):
+        page = (main.ROOT / PAGE).read_text()
+        self.assertEqual(record.render(page, main.STEPS, record.parse(page)), page)
+        self.assertLessEqual(main.FINAL, set(main.STEPS))
 
     def test_a_step_is_left_out_only_with_the_code_and_a_reason(self):
         for code, output in ((77, ""), (77, "not run: \n"), (1, "not run: needs root\n"), (-9, "")):
