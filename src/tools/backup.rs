@@ -22,8 +22,8 @@ pub(crate) const PART_BYTES: usize = 16 * 1024;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate backup",
-    about = "Save all keys of a running cluster to a file. The backup is consistent: it contains the state of one moment, \
-             with every write that was acknowledged before.",
+    about = "Save all keys of a running cluster to a file. The backup is consistent: it is a point-in-time copy \
+             with every write that was acknowledged earlier.",
     after_help = "`quorate check FILE` verifies the file, and `quorate restore FILE` creates a new cluster from it.\n\n\
                   Exit status: 0 the backup is complete and durable, 1 there is no backup, 2 wrong arguments."
 )]
@@ -33,14 +33,14 @@ pub(crate) struct Args {
     /// The file to write, or - for standard output. An existing file is replaced when the new backup is complete
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Save the state of the member itself, even without a quorum. The last writes may be missing
+    /// Save the member's local state, even without a quorum. The last writes may be missing
     #[arg(long)]
     local: bool,
-    /// Read the data directory of a member that does not run. The last writes may be missing
+    /// Read the data directory of a stopped member. The last writes may be missing
     #[arg(long, value_name = "DIR", conflicts_with = "local")]
     data_dir: Option<PathBuf>,
 
-    /// Save what is consistent in a damaged --data-dir, and say what is missing. Changes nothing there
+    /// Save the consistent part of a damaged --data-dir, and report what is missing. The directory is not modified
     #[arg(long, requires = "data_dir")]
     salvage: bool,
 }

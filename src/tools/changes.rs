@@ -17,15 +17,16 @@ use serde::Deserialize;
 use std::io::{self, BufWriter, Stdout, Write as _};
 use std::path::{Path, PathBuf};
 
-/// List the changes of the keys that begin with a prefix, oldest first. A user sees those of the keys that it may read
+/// List the changes to keys with a prefix, oldest first. Users see only the keys that they may read
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate changes",
     after_help = "`quorate undo PREFIX --revision N` reverts one of them.\n\n\
-                  Exit status: 0 success, 1 the list has broken off or begins after the revision in --since, 2 wrong arguments."
+                  Exit status: 0 success, 1 the list was interrupted or begins after the revision in --since, 2 \
+                  wrong arguments."
 )]
 pub(crate) struct Args {
-    /// The beginning of the keys, such as /app/. Without it, all keys
+    /// The key prefix, such as /app/. The default is all keys
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
 
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "POINT", value_parser = parse_since)]
     since: Option<Point>,
 
-    /// Read an archive, and not the history of the cluster
+    /// Read an archive instead of the cluster's history
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
 

@@ -21,11 +21,11 @@ use std::path::{Path, PathBuf};
 pub(super) struct Args {
     /// The data directory of a stopped member, a backup, a snapshot, or an archive
     path: PathBuf,
-    /// Print the keys of a backup as lines of JSON
+    /// Print a backup's keys as JSON lines
     #[arg(long)]
     json: bool,
 
-    /// Do not count the gaps of an archive as damage
+    /// Do not count gaps in an archive as damage
     #[arg(long)]
     allow_gaps: bool,
 }

@@ -26,8 +26,8 @@ const fn tool<T: Tool>(usage: &'static str, summary: &'static str) -> Command {
 }
 
 const COMMANDS: &[Command] = &[
-    tool::<status::Args>("status", "show the members and the problems of a cluster"),
-    tool::<health::Args>("health", "check one member, for a container"),
+    tool::<status::Args>("status", "show a cluster's members and problems"),
+    tool::<health::Args>("health", "run a health check on one member"),
     #[cfg(feature = "v3")]
     Command {
         usage: "ctl COMMAND",
@@ -49,23 +49,23 @@ const COMMANDS: &[Command] = &[
     tool::<dns::Args>("dns", "answer DNS queries for the services"),
     Command {
         usage: "config [FLAGS]",
-        summary: "show the configuration of a member",
+        summary: "show a member's configuration",
         describe: member::config_command,
         run: |args| member::run([vec!["config".into()], args].concat(), false, &head()),
     },
     Command {
         usage: "demo",
-        summary: "run a cluster of three members on this machine",
+        summary: "run a three-member cluster on this machine",
         describe: demo::command,
         run: |args| with_text(args, demo::run),
     },
     tool::<backup::Args>("backup --out FILE", "save all keys of a running cluster"),
-    tool::<archive::Args>("archive DIR", "keep a backup of each moment of a cluster"),
+    tool::<archive::Args>("archive DIR", "keep a continuous, point-in-time backup"),
     tool::<changes::Args>("changes PREFIX", "list who has changed keys, and when"),
-    tool::<undo::Args>("undo PREFIX --to 10m", "bring keys back after a mistake"),
+    tool::<undo::Args>("undo PREFIX --to 10m", "restore keys after a mistake"),
     tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
-    tool::<limit::Args>("limit", "set quotas for prefixes, and rates for users"),
-    tool::<recover::Args>("recover [DATA-DIR]", "continue after most voters are lost for good"),
+    tool::<limit::Args>("limit", "set prefix quotas and per-user rate limits"),
+    tool::<recover::Args>("recover [DATA-DIR]", "recover from a permanent loss of quorum"),
     Command {
         usage: "restore FILE [FLAGS]",
         summary: "create a member of a new cluster from a backup",
@@ -73,15 +73,15 @@ const COMMANDS: &[Command] = &[
         run: |args| with_text(args, restore::run),
     },
     tool::<check::Args>("check DATA-DIR | FILE", "check a data directory or a backup for damage"),
-    tool::<swap::Args>("swap check | back", "rehearse the swap of an etcd, or go back to it"),
-    tool::<import::Args>("import", "move the keys of an etcd to a new cluster"),
+    tool::<swap::Args>("swap check | back", "dry-run or roll back an in-place etcd swap"),
+    tool::<import::Args>("import", "migrate keys from etcd to a new cluster"),
     Command {
         usage: "utl",
         summary: "inspect or restore a snapshot, like etcdutl",
         describe: utl::command,
         run: utl::run,
     },
-    tool::<cert::Args>("cert", "create the certificates of a cluster"),
+    tool::<cert::Args>("cert", "create a cluster secret or TLS certificates"),
     tool::<launchers::Args>("launchers DIR", "write etcd, etcdctl and etcdutl, as in etcd 3"),
     tool::<Completion>("completion SHELL", "print completions for bash, zsh or fish"),
     tool::<Man>("man", "print the manual page"),
@@ -93,7 +93,7 @@ etcd: this is quorate, with the names and the defaults of etcd 3
 
 Usage:
   etcd [FLAGS]          run a member
-  etcd config [FLAGS]   show the configuration of a member
+  etcd config [FLAGS]   show a member's configuration
   etcd gateway start    forward connections to the members
   etcd --version
 

@@ -41,12 +41,12 @@ const ENDPOINTS: Setting = setting(
     "Client URLs of members, separated by commas [default: http://127.0.0.1:4001]",
 );
 pub(super) const CA: Setting =
-    setting(&["cacert", "ca-file"], "FILE", "Trust this authority instead of those of the system");
-pub(super) const CERT: Setting = setting(&["cert", "cert-file"], "FILE", "The certificate of this client");
-pub(super) const KEY: Setting = setting(&["key", "key-file"], "FILE", "The private key of the certificate");
+    setting(&["cacert", "ca-file"], "FILE", "Trust this CA instead of the system's CAs");
+pub(super) const CERT: Setting = setting(&["cert", "cert-file"], "FILE", "Client certificate");
+pub(super) const KEY: Setting = setting(&["key", "key-file"], "FILE", "Private key for --cert");
 pub(super) const USER: Setting =
     setting(&["user", "username"], "NAME[:PASSWORD]", "The user, if authentication is enabled");
-pub(super) const PASSWORD: Setting = setting(&["password"], "PASSWORD", "Its password, instead of a prompt");
+pub(super) const PASSWORD: Setting = setting(&["password"], "PASSWORD", "The password, instead of a prompt");
 
 pub(super) const SETTINGS: [Setting; 6] = [ENDPOINTS, CA, CERT, KEY, USER, PASSWORD];
 

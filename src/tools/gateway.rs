@@ -18,7 +18,7 @@ enum Action {
 #[derive(Debug, Parser)]
 #[command(
     name = "etcd gateway",
-    about = "Forward each TCP connection to one of the members, in turn. TLS passes through."
+    about = "Forward each TCP connection to a member, round-robin. TLS passes through."
 )]
 pub(crate) struct Args {
     /// What to do

@@ -16,31 +16,32 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate healing",
-    about = "Show or change how the cluster replaces dead members. Settings that are not named stay. With \
-             authentication, this needs the role root.",
+    about = "Show or change how the cluster replaces dead members. Settings that you omit are unchanged. With \
+             authentication, this requires the root role.",
     after_help = "Exit status: 0 success, 1 failure, 2 wrong arguments."
 )]
 pub(crate) struct Args {
     /// Turn self-healing on or off
     #[arg(value_parser = ["on", "off"])]
     switch: Option<String>,
-    /// The number of voters that the cluster keeps
+    /// Target number of voters
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     size: Option<u32>,
-    /// The number of members with data. Further machines forward their clients
+    /// Maximum number of members that store data. Additional machines forward client requests
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     max_members: Option<u32>,
-    /// How long a voter may be silent before a standby gets its vote, such as 30s
+    /// How long a voter may be unreachable before a standby gets its vote, such as 30s
     #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     vote_delay: Option<Duration>,
-    /// How long a standby may be silent before it is dropped, such as 30min
+    /// How long a standby may be unreachable before it is removed, such as 30min
     #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     remove_delay: Option<Duration>,
-    /// How often a machine that forwards its clients asks for a place
+    /// How often a forwarder tries to become a member
     #[arg(long, value_name = "TIME", value_parser = user_input::duration)]
     sync_interval: Option<Duration>,
-    /// Which machines with the discovery token may join: all (open), none (closed), or all until the cluster
-    /// has users, and then those with a certificate for members (guarded)
+    /// Which machines with the discovery token or the member list may join: all (open), none (closed), or all
+    /// until the cluster has users, and then only those with the cluster secret or a peer certificate
+    /// (guarded)
     #[arg(long, value_name = "WHO", value_parser = ["guarded", "open", "closed"])]
     newcomers: Option<String>,
     /// Print the settings as JSON

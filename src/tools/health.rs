@@ -3,7 +3,7 @@
 use super::connection::ConnectionArgs;
 use super::tool::{Failure, Tool, print};
 
-/// Ask one member for /health. This needs no user
+/// Check one member's /health endpoint. No login is required
 #[derive(clap::Parser)]
 #[command(
     name = "quorate health",

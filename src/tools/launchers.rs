@@ -51,12 +51,12 @@ pub(crate) fn named_tool() -> Option<Program> {
         .map(|(_, program)| program)
 }
 
-/// Write the files etcd, etcdctl and etcdutl. They run this program, at its present path, with the commands and
+/// Write the files etcd, etcdctl and etcdutl. They run this binary, at its current path, with the commands and
 /// the defaults of etcd 3. They need no shell. Other files with these names are not replaced
 #[derive(clap::Parser)]
 #[command(name = "quorate launchers")]
 pub(super) struct Args {
-    /// The directory for them
+    /// The output directory
     dir: PathBuf,
 }
 

@@ -15,8 +15,8 @@ use std::io::Write as _;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate limit",
-    about = "Limit the keys of a prefix or the requests of a user, and list all limits. With authentication, this needs \
-             the role root.",
+    about = "Set a quota for a prefix or a rate limit for a user, or list all limits. With authentication, this \
+             requires the root role.",
     override_usage = "\n  \
                       quorate limit                                       list the limits\n  \
                       quorate limit --prefix PREFIX [--bytes SIZE] [--keys N]\n  \
@@ -27,26 +27,26 @@ use std::io::Write as _;
     group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "byte_rate", "leases", "remove"]).multiple(true).requires("tenant"))
 )]
 pub(crate) struct Args {
-    /// The beginning of the keys, such as /team-a/. The new quota replaces both numbers of an older one
+    /// The key prefix, such as /team-a/. A new quota replaces both --bytes and --keys
     #[arg(long)]
     prefix: Option<String>,
-    /// Maximum size of its keys and values, such as 500000, 100MB or 2GiB
+    /// Maximum total size of keys and values under the prefix, such as 500000, 100MB or 2GiB
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "user")]
     bytes: Option<u64>,
-    /// Maximum number of its keys
+    /// Maximum number of keys under the prefix
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "user")]
     keys: Option<u64>,
-    /// The user to limit. Its other limits stay
+    /// The user to limit. Limits that you omit are unchanged
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Maximum number of its requests per second, on each member
+    /// The user's rate limit in requests per second, on each member
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), conflicts_with = "prefix")]
     rate: Option<u32>,
-    /// Maximum size of the keys and values that it writes per second, on each member
+    /// The user's write rate limit in key and value bytes per second, on each member
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "prefix")]
     byte_rate: Option<u64>,
 
-    /// Maximum number of its leases
+    /// Maximum number of leases that the user may hold
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "prefix")]
     leases: Option<u64>,
 

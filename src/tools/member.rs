@@ -12,13 +12,13 @@ pub(super) fn config_command() -> clap::Command {
         .max_term_width(80)
         .override_usage("quorate config [FLAGS]")
         .about(
-            "Show the configuration that a member would have with these flags, the variables of this shell, and the \
-             file of -config-file, and where each value comes from.",
+            "Show the configuration that a member would have with these flags, the current environment variables \
+             and -config-file, and where each value comes from.",
         )
         .after_help(
             "The output is itself a valid file for -config-file, but tokens and passwords in URLs are shortened. The \
              exit status is 2 if the member would not start because of its settings, TLS files or data directory, so \
-             this command can check a new configuration before a restart. Run it as the user of the member.\n\n\
+             this command can check a new configuration before a restart. Run it as the daemon's user.\n\n\
              quorate --help-all lists the flags.",
         )
 }

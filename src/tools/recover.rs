@@ -17,15 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the daemon may take to read an order. It looks twice a second, but its disk may be slow.
 const TAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Let the member on this machine continue alone, after a majority of the voters is lost for good
+/// Recover from a permanent loss of quorum, by making this machine's member continue alone
 #[derive(clap::Parser)]
 #[command(
     name = "quorate recover",
-    after_help = "`quorate status` names the machine on which to run this. Its member must run, and you must be allowed \
-                  to write its data directory. The other machines then follow by themselves if the cluster heals itself."
+    after_help = "`quorate status` names the machine on which to run this. Its member must be running, and you \
+                  need write permission for its data directory. If self-healing is on, the other machines then \
+                  rejoin automatically."
 )]
 pub(super) struct Args {
-    /// The data directory of the running member [default: /var/lib/quorate or ./default.etcd]
+    /// The running member's data directory [default: /var/lib/quorate or ./default.etcd]
     #[arg(env = "ETCD_DATA_DIR", value_name = "DATA-DIR")]
     data_dir: Option<PathBuf>,
     /// Do not ask for confirmation
@@ -34,7 +35,7 @@ pub(super) struct Args {
     /// Raise revisions by at most 10 million instead of to 13 digits, for clients with 32-bit numbers
     #[arg(long)]
     small_revisions: bool,
-    /// How long the member may take to ask the others, and to start again
+    /// How long the member may take to contact the other members and restart
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = crate::text::user_input::duration)]
     timeout: Duration,
 }

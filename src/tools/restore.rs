@@ -13,18 +13,18 @@ use clap::{Arg, ArgAction};
 use std::process::ExitCode;
 
 pub(super) fn command() -> clap::Command {
-    let until = "For an archive: latest, a revision, or a time such as 2030-05-01T14:30:00Z. quorate check shows its points";
-    let lower = "Replace the large revisions and indexes of an earlier recovery by small ones. All clients must restart";
+    let until = "For an archive: latest, a revision, or a time such as 2030-05-01T14:30:00Z. quorate check shows the available range";
+    let lower = "Replace the large revisions and indexes of an earlier recovery with small ones. All clients must restart";
     clap::Command::new("quorate restore")
         .max_term_width(80)
         .override_usage("quorate restore BACKUP [--until POINT] [FLAGS]")
-        .about("Create the data directory of a member of a new cluster from a backup.")
-        .arg(Arg::new("BACKUP").required(true).help("A backup, a snapshot, or the directory of an archive"))
+        .about("Restore a backup into a member's data directory, to bootstrap a new cluster.")
+        .arg(Arg::new("BACKUP").required(true).help("A backup, a snapshot, or an archive directory"))
         .arg(Arg::new("until").long("until").value_name("POINT").help(until))
         .arg(Arg::new("above").long("above-revision").value_name("N").help("Continue above this revision and index, which clients have seen"))
         .arg(Arg::new("lower").long("lower-revisions").action(ArgAction::SetTrue).help(lower))
         .after_help(
-            "FLAGS are those of the new member: -name, -data-dir, its addresses, and -discovery or -initial-cluster. \
+            "FLAGS configure the new member: -name, -data-dir, its addresses, and -discovery or -initial-cluster. \
              With -discovery, restore one member, and start all with a new token. With -initial-cluster, restore each \
              member of that list from the same backup, and then start them.\n\n\
              Revisions and indexes jump to 13 digits or more. If clients keep them in 32 bits, add -small-revisions.\n\n\

@@ -22,7 +22,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// Bytes per second. If its database is not in the cache, etcd reads one page at a time for the hash.
 const HASH_SPEED_MIN: u64 = 4 << 20;
 
-/// Rehearse the swap of an etcd, or go back to it. Run this on each member, with the flags and variables of its etcd
+/// Dry-run an in-place swap from etcd to Quorate, or roll it back. Run this on each member, with etcd's flags
+/// and environment variables
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate swap",
@@ -30,20 +31,20 @@ const HASH_SPEED_MIN: u64 = 4 << 20;
                   member, but not all members could be compared."
 )]
 pub(crate) enum Args {
-    /// Report obstacles and the expected pause, and change nothing. A running etcd is asked for a snapshot, which
-    /// goes to TMPDIR. If that needs a user or other certificates, set the variables of etcdctl
+    /// Report obstacles and the expected downtime, without changing anything. A running etcd is asked for a snapshot, which
+    /// goes to TMPDIR. If that needs a user or other certificates, set etcdctl's environment variables
     Check {
-        /// The flags of the etcd
+        /// The flags that etcd runs with
         #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
         flags: Vec<String>,
     },
-    /// Let etcd start again, with the data that it had at the swap. Stop all members first
+    /// Roll back to etcd, with the data that it had at the swap. Stop all members first
     Back {
-        /// Go back although Quorate has accepted writes, which etcd will lack
+        /// Roll back even if Quorate has accepted writes. etcd will not have them
         #[arg(long)]
         discard_writes: bool,
 
-        /// The flags of the etcd
+        /// The flags that etcd runs with
         #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
         flags: Vec<String>,
     },

@@ -21,16 +21,17 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate archive",
-    about = "Follow a cluster, and keep a backup from which each past moment can be restored. It learns of new \
-             members while it runs. With authentication, the user needs the role root.",
-    after_help = "`quorate check DIR` verifies the archive, and shows how far it reaches. `quorate restore DIR --until \
-                  POINT` creates a new cluster from it, and `quorate undo --from DIR` brings single keys back.\n\n\
-                  Exit status: 0 after a signal, 1 the disk has failed or the members refuse, 2 wrong arguments."
+    about = "Back up a cluster continuously, for point-in-time recovery. New members are discovered automatically. \
+             With authentication, this requires the root role.",
+    after_help = "`quorate check DIR` verifies the archive, and shows the period that it covers. `quorate restore \
+                  DIR --until \
+                  POINT` creates a new cluster from it, and `quorate undo --from DIR` restores individual keys.\n\n\
+                  Exit status: 0 after a signal, 1 a disk error, or the members rejected the request, 2 wrong arguments."
 )]
 pub(crate) struct Args {
-    /// The directory. An archive in it is continued
+    /// The archive directory. An existing archive is resumed
     dir: PathBuf,
-    /// How long each point stays in the archive, such as 12h or 30d
+    /// Retention period, such as 12h or 30d
     #[arg(long, value_name = "TIME", default_value = "7d", env = "QUORATE_ARCHIVE_KEEP", value_parser = parse_keep)]
     keep: Duration,
     /// Serve /metrics at this address

@@ -17,7 +17,7 @@ use time::Duration;
 #[command(
     name = "quorate cert",
     disable_help_subcommand = true,
-    about = "Create the secret of a cluster, or its certificates.",
+    about = "Create a cluster secret or TLS certificates.",
     after_help = "Example: a cluster of three members, and a client:\n\n  \
                   quorate cert member n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3\n  \
                   quorate cert client admin\n\n\
@@ -26,7 +26,7 @@ use time::Duration;
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
-    /// The directory of all certificates
+    /// The certificate directory
     #[arg(long, global = true, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Args {
 enum Action {
     /// Print a new secret for -cluster-secret-file. With it, the members need no certificates.
     Secret,
-    /// Create the certificates of members. The first time, also create the authorities that sign them.
+    /// Create member certificates. The first run also creates the CAs that sign them.
     ///
     /// An existing member gets new certificates for the given hosts, and keeps its keys.
     Member {
@@ -44,11 +44,11 @@ enum Action {
         members: Vec<Member>,
         #[command(flatten)]
         validity: Validity,
-        /// Where the files will be on the machine of the member
+        /// Where the files will be on the member's machine
         #[arg(long, value_name = "DIR", default_value = "/etc/quorate/tls")]
         install_dir: PathBuf,
     },
-    /// Create certificates of clients.
+    /// Create client certificates.
     Client {
         #[arg(required = true, value_name = "NAME", value_parser = names::name)]
         names: Vec<String>,
@@ -63,7 +63,7 @@ enum Action {
         #[command(flatten)]
         validity: Validity,
     },
-    /// Revoke the certificates of members or clients, and delete their keys here.
+    /// Revoke member or client certificates, and delete the local copies of their keys.
     Revoke {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,

@@ -21,17 +21,17 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::list(&["endpoints", "C"], "Client URLs of members, or HOST:PORT, separated by commas"),
     Flag::text(&["write-out", "w"], "Output format: simple, json, table, fields or protobuf").or("simple"),
     Flag::bool(&["hex"], "Print keys, values and IDs as hexadecimal numbers"),
-    Flag::text(&["cacert"], "File with the authorities that have signed the members' certificates"),
-    Flag::text(&["cert"], "File with the client's certificate"),
-    Flag::text(&["key"], "File with the key of --cert"),
+    Flag::text(&["cacert"], "CA bundle for verifying the members' certificates"),
+    Flag::text(&["cert"], "Client certificate file"),
+    Flag::text(&["key"], "Private key file for --cert"),
     Flag::bool(&["insecure-transport"], "With =false, endpoints without a scheme use TLS").or("true"),
-    Flag::bool(&["insecure-skip-tls-verify"], "Accept every certificate, also that of an attacker"),
-    Flag::text(&["user", "u"], "NAME:PASSWORD, or NAME to be asked for the password"),
+    Flag::bool(&["insecure-skip-tls-verify"], "Skip server certificate verification (insecure)"),
+    Flag::text(&["user", "u"], "NAME:PASSWORD, or NAME to prompt for the password"),
     Flag::text(&["password"], "The password, if --user has only the name"),
     Flag::text(&["auth-jwt-token"], "Send this token instead of logging in"),
-    duration(&["command-timeout", "total-timeout"], "How long a request may take, with its connection")
+    duration(&["command-timeout", "total-timeout"], "Timeout for a request, including the time to connect")
         .or("5s"),
-    duration(&["dial-timeout", "timeout"], "After this time without a connection, say why there is none")
+    duration(&["dial-timeout", "timeout"], "Report the cause if there is no connection after this time")
         .or("2s"),
     Flag::int(&["max-request-bytes"], "Do not send larger requests").or("2 MiB"),
     Flag::int(&["max-recv-bytes"], "Do not accept larger responses").or("512 MiB"),

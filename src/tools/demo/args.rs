@@ -26,10 +26,10 @@ pub(super) struct Args {
     /// Keep the cluster running after the demonstration until Ctrl-C
     #[arg(long)]
     pub(super) keep: bool,
-    /// First of three consecutive ports for clients
+    /// First of three consecutive client ports
     #[arg(long, value_name = "PORT", default_value_t = 4001, value_parser = base_port())]
     pub(super) client_port_base: u16,
-    /// First of three consecutive ports for members
+    /// First of three consecutive peer ports
     #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = base_port())]
     pub(super) peer_port_base: u16,
     /// Used by the demonstration to start a member, which ends with the process PID.

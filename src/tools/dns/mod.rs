@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 
 pub(super) const DEFAULT_DOMAIN: &str = "quorate.internal";
 
-/// Answer DNS queries for the services, also while no member can be reached
+/// Answer DNS queries for the services, even while no member is reachable
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate dns",
@@ -30,13 +30,13 @@ pub(super) const DEFAULT_DOMAIN: &str = "quorate.internal";
                   Exit status: 0 after a signal, 1 the port is in use or the first read is refused, 2 wrong arguments."
 )]
 pub(super) struct Args {
-    /// Where to listen, for UDP and TCP. Everybody who reaches it can read the addresses
+    /// Where to listen, for UDP and TCP. Anyone who can reach this port can read the addresses
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8053", env = "QUORATE_DNS_LISTEN")]
     listen: SocketAddr,
-    /// The directory of the services
+    /// The key prefix under which services register
     #[arg(long, default_value = "/services", env = "QUORATE_DNS_PREFIX")]
     prefix: Prefix,
-    /// The domain of their names
+    /// The DNS domain for service names
     #[arg(long, default_value = DEFAULT_DOMAIN, env = "QUORATE_DNS_DOMAIN")]
     domain: answer::Domain,
     /// Serve /metrics at this address

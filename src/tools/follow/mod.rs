@@ -21,22 +21,22 @@ use tokio_util::sync::CancellationToken;
 /// How long a change waits for further ones, so that a burst causes one run.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// The first and the longest pause before a failed run is repeated. It doubles after each failure.
+/// The first and the longest pause before a failed run is retried. It doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Run a command with the instances below a prefix: at the start, and whenever they have changed
+/// Run a command with the instances below a prefix: at startup, and whenever they change
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate follow",
     after_help = "The command reads the whole list from its standard input. Each line has the address of an instance, \
-                  a space, and its key. Only one command runs at a time, and a failed run is repeated. While the \
+                  a space, and its key. Only one command runs at a time, and a failed run is retried. While the \
                   cluster cannot be reached, the last list stays in effect.\n\n\
                   Exit status: 0 after a signal, 1 the first read is refused or the command cannot be started, \
                   2 wrong arguments."
 )]
 pub(super) struct Args {
-    /// The directory of the keys, such as /services/web
+    /// The key prefix, such as /services/web
     prefix: Prefix,
     /// The program and its arguments
     #[arg(last = true, required = true)]
@@ -44,10 +44,10 @@ pub(super) struct Args {
     /// Do not run the command with an empty list
     #[arg(long)]
     keep_last: bool,
-    /// Pass a JSON array with the key, value and address of each key, also if it has no address
+    /// Pass a JSON array with the key, value and address of each key, even if it has no address
     #[arg(long)]
     json: bool,
-    /// End a run that takes longer, and repeat it
+    /// Stop and retry a run that takes longer than this
     #[arg(long, value_name = "TIME", default_value = "1min", value_parser = parse_timeout)]
     timeout: Duration,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use to_etcd::copy_to_etcd;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate import",
-    about = "Move the keys of an etcd to an empty Quorate cluster, or copy them back to an etcd.",
+    about = "Migrate keys from etcd to an empty Quorate cluster, or copy them back to etcd.",
     override_usage = "\n  \
                       quorate import --from ETCD --to QUORATE [--also KEY]\n      \
                       copy the keys of a running etcd, and follow it\n  \
@@ -27,30 +27,30 @@ use to_etcd::copy_to_etcd;
                       convert the data of a stopped etcd to a backup\n  \
                       quorate import --from QUORATE --to ETCD\n      \
                       copy all keys to an empty etcd",
-    after_help = "Every command can be stopped and repeated, except for a copy to an etcd: empty the etcd first.\n\n\
+    after_help = "Every command can be interrupted and rerun. Before you rerun a copy to etcd, empty that cluster.\n\n\
                   Exit status: 0 success, 1 failure, 2 wrong arguments.",
     group(ArgGroup::new("task").required(true).args(["from", "cut_over", "abort", "from_dir"]))
 )]
 pub(crate) struct Args {
-    /// Client URLs of the cluster with the keys. Name all members, so that one of them may fail
+    /// Client URLs of the source cluster. List all members to allow failover
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     from: Vec<String>,
-    /// Client URLs of the empty cluster
+    /// Client URLs of the empty destination cluster
     #[arg(long, value_name = "URL", aliases = ["endpoints", "endpoint", "peers"], value_delimiter = ',', default_value = "http://127.0.0.1:4001")]
     to: Vec<String>,
     /// A hidden directory to copy, such as /_coreos.com. etcd does not list them
     #[arg(long, value_name = "KEY", value_delimiter = ',', conflicts_with_all = ["cut_over", "abort", "from_dir"])]
     also: Vec<String>,
-    /// Let the new cluster take over from the etcd
+    /// Let the new cluster take over from etcd
     #[arg(long)]
     cut_over: bool,
-    /// Take over even if clients still write to the etcd directly, or if the etcd is lost
+    /// Take over even if clients still write directly to etcd, or if etcd is lost
     #[arg(long, conflicts_with_all = ["from", "abort", "from_dir"])]
     force: bool,
-    /// Refuse the cut-over if a client wrote to the etcd directly in the last SECONDS
+    /// Refuse the cut-over if a client wrote directly to etcd in the last SECONDS
     #[arg(long, value_name = "SECONDS", default_value_t = 60, conflicts_with_all = ["from", "abort", "from_dir"])]
     observe: u64,
-    /// End the migration before the cut-over, and empty the new cluster
+    /// Abort the migration before the cut-over, and empty the new cluster
     #[arg(long)]
     abort: bool,
     #[command(flatten, next_help_heading = "Stopped etcd")]

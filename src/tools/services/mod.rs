@@ -15,16 +15,16 @@ use crate::transfer::point::now_ms;
 use report::Report;
 use std::time::Duration;
 
-/// Show the instances of all services: which are up, down or gone, since when, and which flap
+/// Show the instances of all services: which are up, down or gone, since when, and which are flapping
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate services",
-    after_help = "An instance flaps if its key has gone at least three times in the period of --since.\n\n\
+    after_help = "An instance is flapping if its key disappeared at least three times within --since.\n\n\
                   Exit status: 0 the list is complete, 1 the keys cannot be read, 2 wrong arguments, 3 the list may \
-                  be old or lacks something."
+                  be stale or incomplete."
 )]
 pub(super) struct Args {
-    /// The directory of the services
+    /// The key prefix under which services register
     #[arg(long, default_value = "/services")]
     prefix: Prefix,
     /// How far to look back in the history

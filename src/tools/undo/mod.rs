@@ -31,54 +31,54 @@ const TIME_ATTEMPTS: usize = 10;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate undo",
-    about = "Bring the keys of a prefix back to an earlier state, while the cluster runs. Shows the changes first, and \
-             never overwrites what somebody has changed after that.",
+    about = "Restore the keys under a prefix to an earlier state, while the cluster runs. Shows a preview first, \
+             and never overwrites a key that changes after the preview.",
     override_usage = "\n  \
                       quorate undo PREFIX --to POINT                 from the history\n  \
                       quorate undo PREFIX --revision N               only that change\n  \
                       quorate undo PREFIX --from FILE                from a backup or a snapshot\n  \
                       quorate undo PREFIX --from DIR --to POINT      from an archive\n  \
                       quorate undo --apply PLAN                      confirm or continue an undo",
-    after_help = "Exit status: 0 all that the preview has shown is done, or --plan has saved it; 1 anything else; 2 wrong \
+    after_help = "Exit status: 0 all previewed changes were applied, or saved by --plan; 1 anything else; 2 wrong \
                   arguments.",
     group(ArgGroup::new("source").required(true).multiple(true).args(["to", "revision", "from", "apply"]))
 )]
 pub(crate) struct Args {
-    /// The beginning of the keys, such as /app/
+    /// The key prefix, such as /app/
     #[arg(required_unless_present_any = ["apply", "all"])]
     prefix: Option<String>,
-    /// All keys, in place of a prefix
+    /// All keys, instead of a prefix
     #[arg(long, conflicts_with = "prefix")]
     all: bool,
     /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
-    /// Revert only this revision, which `quorate changes` has listed. Keys that have changed again stay
+    /// Revert only this revision, as listed by `quorate changes`. Keys that have changed since are skipped
     #[arg(long, value_name = "N", conflicts_with = "to", value_parser = clap::value_parser!(i64).range(2..))]
     revision: Option<i64>,
 
     /// Take the keys from a backup, a snapshot or an archive
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
-    /// Only bring missing keys back. Keys that exist stay as they are
+    /// Restore only missing keys, and leave existing keys unchanged
     #[arg(long)]
     only_deleted: bool,
-    /// Also change and delete keys that have a living lease or TTL. This can give a lock two owners
+    /// Also change and delete keys that have an active lease or TTL. This can give a lock two owners
     #[arg(long)]
     leases: bool,
-    /// Also write the keys whose lease or TTL has ended. They become permanent
+    /// Also restore keys whose lease or TTL has ended. They become permanent
     #[arg(long)]
     revive: bool,
-    /// Include the hidden keys of the v2 API. Needs the role root
+    /// Include hidden v2 keys. Requires the root role
     #[arg(long)]
     hidden: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     /// Save the changes in this new file. Without --yes, nothing is changed
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// Make the changes of a plan that are not made yet
+    /// Apply a plan's remaining changes
     #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "revision", "from", "only_deleted", "leases", "revive", "hidden", "plan"])]
     apply: Option<PathBuf>,
     /// List all keys

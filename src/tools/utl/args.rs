@@ -9,13 +9,13 @@ use std::time::Duration;
 /// The flags that do not take the next word as their value.
 const SWITCHES: [&str; 4] = ["--skip-hash-check", "--mark-compacted", "--help", "-h"];
 
-/// Inspects and restores snapshots of Quorate and of etcd, like etcdutl
+/// Inspect and restore Quorate and etcd snapshots, like etcdutl
 #[derive(Debug, Parser)]
 #[command(name = "etcdutl", max_term_width = 80, infer_subcommands = true, args_override_self = true)]
 pub(super) struct Cli {
     #[command(subcommand)]
     pub command: Command,
-    /// The format of the output: simple, table, json or fields
+    /// Output format: simple, table, json or fields
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "simple")]
     pub write_out: String,
     /// How long to wait for a file that is in use; 0 means forever
@@ -25,16 +25,16 @@ pub(super) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Inspect or restore a file of `etcdctl snapshot save`
+    /// Inspect or restore a file from `etcdctl snapshot save`
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Free the unused space in the directory of a stopped etcd. That of Quorate has none
+    /// Free unused space in a stopped etcd's data directory. Quorate needs no defragmentation
     Defrag {
         /// The data directory
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
-    /// Print the hash of the history of the keys in a snapshot, or in the database of a stopped etcd
+    /// Print the hash of the key history in a snapshot, or in a stopped etcd's database
     Hashkv {
         /// The file
         file: PathBuf,
@@ -43,7 +43,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NUMBER", default_value_t = 0)]
         rev: i64,
     },
-    /// Print completions of the program etcdutl for a shell
+    /// Print shell completions for etcdutl
     Completion {
         /// The shell
         #[arg(value_parser = ["bash", "zsh", "fish"])]
@@ -60,18 +60,18 @@ pub(super) enum Snapshot {
         /// The snapshot
         file: Vec<PathBuf>,
     },
-    /// Create the data directory of a member of a new Quorate cluster. Restore all members from the same file
+    /// Create a member's data directory for a new Quorate cluster. Restore all members from the same file
     Restore(RestoreArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// The snapshot, or a file of `quorate backup`
+    /// The snapshot, or a file from `quorate backup`
     pub file: Vec<PathBuf>,
     /// The directory to create [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
-    /// Keep the log in this new directory
+    /// Keep the write-ahead log in this new directory
     #[arg(long, value_name = "DIR")]
     pub wal_dir: Option<OsString>,
     /// The name of this member in --initial-cluster
@@ -90,10 +90,10 @@ pub(super) struct RestoreArgs {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL")]
     #[arg(default_value = "false", default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub skip_hash_check: bool,
-    /// Continue this many revisions later, so that clients do not see them go back. Needs --mark-compacted
+    /// Increase the revision by this amount, so that clients never see it decrease. Needs --mark-compacted
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub bump_revision: u64,
-    /// End the watches from before the new revision. Needs --bump-revision
+    /// Cancel watches that start before the new revision. Needs --bump-revision
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL")]
     #[arg(default_value = "false", default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub mark_compacted: bool,

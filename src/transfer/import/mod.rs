@@ -25,11 +25,11 @@ use v3::Api;
 /// The options for the data directory of an etcd.
 #[derive(Debug, Args)]
 pub(crate) struct DirArgs {
-    /// The data directory of a stopped etcd, a backup by `etcdctl backup`, or a file of `etcdctl snapshot save`.
+    /// The data directory of a stopped etcd, a backup from `etcdctl backup`, or a file from `etcdctl snapshot save`.
     /// It is not changed
     #[arg(long, value_name = "DIR", required = false, requires = "out")]
     from_dir: PathBuf,
-    /// The directory of the write-ahead log, if the etcd was started with -wal-dir
+    /// The write-ahead log directory, if etcd was started with -wal-dir
     #[arg(long, value_name = "DIR", requires = "from_dir")]
     wal_dir: Option<PathBuf>,
     /// The backup to write. `quorate restore FILE` creates a new cluster from it
@@ -41,10 +41,10 @@ pub(crate) struct DirArgs {
     /// Also import the keys, leases, users and roles of the v3 API
     #[arg(long, requires = "from_dir")]
     v3: bool,
-    /// Whose value a key gets that exists in both APIs
+    /// Which API's value to keep if a key exists in both
     #[arg(long, value_name = "API", requires = "v3")]
     prefer: Option<Api>,
-    /// Whose users and roles to import if both APIs have some
+    /// Which API's users and roles to import if both have any
     #[arg(long, value_name = "API", requires = "v3")]
     users: Option<Api>,
     /// Accept a file without a valid hash, such as a copy of member/snap/db. Damage may go unnoticed

@@ -5,28 +5,27 @@ use crate::server::config::Config;
 use std::fmt::Write;
 
 const SHORT_TAIL: &str = "
-Each flag can also be set with a variable: ETCD_DATA_DIR for -data-dir. Flags
-have priority over the file, and the file over variables.
+Each flag has an environment variable, such as ETCD_DATA_DIR for -data-dir.
+Flags override the configuration file, which overrides the environment.
 
 quorate --help-all lists all flags.
 ";
 
 const FLAGS: &str = "
 Flags start with one or two dashes. The value follows after a space or \"=\", and
-lists are separated by commas. Each flag can also be set with a variable, such
-as ETCD_DATA_DIR for -data-dir, or in the file of -config-file. Flags have
-priority over the file, and the file over variables. Empty values count as not
-set.
+lists are separated by commas. Each flag can also be set in the configuration
+file, or with an environment variable, such as ETCD_DATA_DIR for -data-dir.
+Flags override the file, which overrides the environment. Empty values count as
+unset.
 ";
 
 const HIDDEN: &str = "
-Other flags of etcd are accepted, have no effect, or are rejected by a new
-member that has no other way to find its cluster. A message at the start gives
-the reason.
+Other etcd flags are accepted, have no effect, or are rejected by a new member
+that has no other way to find its cluster. A message at startup explains why.
 ";
 
 /// The flags in the short help text.
-const FREQUENT: [&str; 14] = [
+const FREQUENT: [&str; 15] = [
     "name",
     "data-dir",
     "config-file",
@@ -36,6 +35,7 @@ const FREQUENT: [&str; 14] = [
     "discovery",
     "initial-cluster",
     "initial-cluster-state",
+    "cluster-secret-file",
     "cert-file",
     "key-file",
     "trusted-ca-file",
@@ -50,7 +50,7 @@ const INDENT: usize = 26;
 
 /// The flags that most members need.
 pub(super) fn short(defaults: &Config) -> String {
-    let mut out = "\nFrequent flags:\n".to_owned();
+    let mut out = "\nCommon flags:\n".to_owned();
     let frequent = FREQUENT.iter().filter_map(|name| table::find(name));
     frequent.for_each(|(flag, _)| describe(&mut out, flag, defaults));
     out.push_str(SHORT_TAIL);

@@ -12,7 +12,7 @@ pub fn command() -> Command {
         .args(table::all().filter(is_shown).map(describe))
         .after_help(
             "Without a command, quorate runs a member with these options. A command must be the first argument. \
-             The variable in brackets also sets the option.",
+             The environment variable in brackets also sets the option.",
         )
 }
 

@@ -10,8 +10,8 @@ pub(crate) const FLAGS: &[Flag] = &[
     Flag::ttl("key time-to-live in seconds").or("60"),
     Flag::text(&["check"], "shell command that tests the service; while it fails, the key does not exist"),
     seconds(&["interval"], "seconds from the start of one check to the next; a third of --ttl by default"),
-    seconds(&["check-timeout"], "seconds after which a check has failed; a third of --ttl by default"),
-    Flag::int(&["failures"], "how many checks in a row must fail before the key is deleted").or("1"),
+    seconds(&["check-timeout"], "timeout for each check, in seconds; a third of --ttl by default"),
+    Flag::int(&["failures"], "consecutive failed checks before the key is deleted").or("1"),
     Flag::bool(&["no-reason"], "do not store why the check fails"),
 ];
 

@@ -22,8 +22,8 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 const NOTES: &str = "\
 It writes exactly KEY, renews its lease after a third of the TTL, and deletes it on SIGTERM or CTRL+C. While \
 the check of the key /DIR/NAME fails, /DIR/_down/NAME says since when, and has the last line of the check's \
-output. Programs that read all keys of the prefix see that key; --no-reason turns it off. A key without a / at \
-its start has no such key, because Traefik would reject its whole configuration.";
+output. Programs that read all keys of the prefix see that key; --no-reason turns it off. A key without a leading \
+/ has no such key, because Traefik would reject its whole configuration.";
 
 pub(super) const COMMAND: Command = Command::new(
     "announce KEY VALUE",

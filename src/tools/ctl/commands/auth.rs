@@ -5,13 +5,19 @@ use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::Result;
 use crate::tools::ctl::methods;
 
-pub(super) const COMMAND: Command = Command::group("auth", "Switch authentication on or off", COMMANDS);
+pub(super) const COMMAND: Command = Command::group("auth", "Enable or disable authentication", COMMANDS);
 
 const COMMANDS: &[Command] = &[
-    Command::new("enable", 0..=0, "Require a user for all requests", |context| Box::pin(enable(context)))
-        .notes("The user root must exist. It gets the role root if it lacks that."),
-    Command::new("disable", 0..=0, "Allow everything to everybody", |context| Box::pin(disable(context))),
-    Command::new("status", 0..=0, "Print whether it is on", |context| Box::pin(status(context))),
+    Command::new("enable", 0..=0, "Require authentication for all requests", |context| {
+        Box::pin(enable(context))
+    })
+    .notes("The root user must exist. It is granted the root role if necessary."),
+    Command::new("disable", 0..=0, "Disable authentication, and give everyone full access", |context| {
+        Box::pin(disable(context))
+    }),
+    Command::new("status", 0..=0, "Print whether authentication is enabled", |context| {
+        Box::pin(status(context))
+    }),
 ];
 
 async fn enable(context: &Context<'_>) -> Result {

@@ -16,18 +16,20 @@ use std::time::Instant;
 pub(super) const CLUSTER: Flag = Flag::bool(&["cluster"], "Use the client URLs of all members as endpoints");
 
 pub(super) const COMMAND: Command =
-    Command::group("endpoint", "Examine each of the endpoints", COMMANDS).flags(&[CLUSTER]);
+    Command::group("endpoint", "Inspect each endpoint", COMMANDS).flags(&[CLUSTER]);
 
 const COMMANDS: &[Command] = &[
-    Command::new("health", 0..=MANY, "Fail unless each can read and has no alarm", |context| {
+    Command::new("health", 0..=MANY, "Check that each endpoint serves reads and has no alarm", |context| {
         Box::pin(health(context))
     }),
-    Command::new("status", 0..=MANY, "Print the version, size and Raft state of each", |context| {
+    Command::new("status", 0..=MANY, "Print each endpoint's version, size and Raft state", |context| {
         Box::pin(status(context))
     })
-    .notes("-w table shows the names of the columns."),
-    Command::new("hashkv", 0..=MANY, "Print a hash of the keys of each", |context| Box::pin(hash(context)))
-        .flags(&[Flag::int(&["rev"], "The revision of the keys; 0 for the latest")]),
+    .notes("-w table shows the column names."),
+    Command::new("hashkv", 0..=MANY, "Print a hash of each endpoint's keys", |context| {
+        Box::pin(hash(context))
+    })
+    .flags(&[Flag::int(&["rev"], "The revision of the keys; 0 for the latest")]),
 ];
 
 const STATUS_TITLES: [&str; 16] = [

@@ -26,10 +26,10 @@ const RANGE_DELAY: Duration = Duration::from_secs(2);
 pub(super) const PREFIX: Flag = Flag::bool(&["prefix"], "All keys that begin with KEY");
 pub(super) const FROM_KEY: Flag = Flag::bool(&["from-key"], "KEY and all greater keys");
 pub(super) const CONSISTENCY: Flag =
-    Flag::text(&["consistency"], "l: linearizable. s: the member's own state, which may be old").or("l");
+    Flag::text(&["consistency"], "l: linearizable. s: serializable, which may be stale").or("l");
 
 pub(super) const GET: Command =
-    Command::new("get KEY [END]", 1..=MANY, "Print a key, or the keys from KEY to before END", |context| {
+    Command::new("get KEY [END]", 1..=MANY, "Print a key, or the key range [KEY, END)", |context| {
         Box::pin(get(context))
     })
     .flags(&[
@@ -47,21 +47,21 @@ pub(super) const GET: Command =
         Flag::int(&["min-mod-rev"], "Omit keys whose last change was before this revision"),
         Flag::int(&["max-mod-rev"], "Omit keys whose last change was after this revision"),
         CONSISTENCY,
-        Flag::bool(&["stream"], "Let the member send the keys in parts"),
+        Flag::bool(&["stream"], "Stream the keys in chunks"),
     ]);
 
 pub(super) const PUT: Command =
     Command::new("put KEY [VALUE]", 1..=MANY, "Set a key", |context| Box::pin(put(context)))
         .flags(&[
-            Flag::text(&["lease"], "The key ends with this lease, whose ID is hexadecimal"),
-            Flag::bool(&["prev-kv"], "Print the key as it was before"),
-            Flag::bool(&["ignore-value"], "Keep the value that the key has"),
-            Flag::bool(&["ignore-lease"], "Keep the lease that the key has"),
+            Flag::text(&["lease"], "Attach the key to this lease (hexadecimal ID)"),
+            Flag::bool(&["prev-kv"], "Print the previous key-value pair"),
+            Flag::bool(&["ignore-value"], "Keep the key's current value"),
+            Flag::bool(&["ignore-lease"], "Keep the key's current lease"),
         ])
         .notes("Without VALUE, the value is all of stdin. Write -- before a value that begins with a dash.");
 
 pub(super) const DEL: Command =
-    Command::new("del KEY [END]", 1..=2, "Delete a key, or the keys from KEY to before END", |context| {
+    Command::new("del KEY [END]", 1..=2, "Delete a key, or the key range [KEY, END)", |context| {
         Box::pin(del(context))
     })
     .flags(&[

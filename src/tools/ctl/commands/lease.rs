@@ -13,17 +13,20 @@ use crate::v3_client::{Call, Lease, Lost};
 use std::time::Duration;
 use tokio::time::sleep_until;
 
-pub(super) const COMMAND: Command = Command::group("lease", "Let keys expire", COMMANDS);
+pub(super) const COMMAND: Command =
+    Command::group("lease", "Manage leases, which make keys expire", COMMANDS);
 
 const COMMANDS: &[Command] = &[
     Command::new("grant SECONDS", 1..=1, "Create a lease", |context| Box::pin(grant(context))),
-    Command::new("revoke ID", 1..=1, "End a lease, and delete its keys", |context| Box::pin(revoke(context))),
-    Command::new("timetolive ID", 1..=1, "Print how long a lease remains", |context| {
+    Command::new("revoke ID", 1..=1, "Revoke a lease, and delete its keys", |context| {
+        Box::pin(revoke(context))
+    }),
+    Command::new("timetolive ID", 1..=1, "Print a lease's remaining TTL", |context| {
         Box::pin(time_to_live(context))
     })
     .flags(&[Flag::bool(&["keys"], "Also print its keys")]),
     Command::new("list", 0..=MANY, "Print the IDs of all leases", |context| Box::pin(list(context))),
-    Command::new("keep-alive ID", 1..=1, "Renew a lease again and again", |context| {
+    Command::new("keep-alive ID", 1..=1, "Keep a lease alive until interrupted", |context| {
         Box::pin(keep_alive(context))
     })
     .flags(&[Flag::bool(&["once"], "Renew it only once")]),

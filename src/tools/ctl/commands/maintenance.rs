@@ -14,29 +14,29 @@ use crate::tools::ctl::methods::{self, Reply};
 use std::time::Instant;
 
 pub(super) const ALARM: Command =
-    Command::group("alarm", "Show or end alarms, such as NOSPACE", ALARM_COMMANDS);
+    Command::group("alarm", "List or disarm alarms, such as NOSPACE", ALARM_COMMANDS);
 
 const ALARM_COMMANDS: &[Command] = &[
     Command::new("list", 0..=0, "Print the alarms", |context| {
         Box::pin(async { print_alarms(context, &context.call(methods::ALARM, &()).await?) })
     }),
-    Command::new("disarm", 0..=0, "End all alarms, and print them", |context| Box::pin(disarm(context))),
+    Command::new("disarm", 0..=0, "Disarm all alarms, and print them", |context| Box::pin(disarm(context))),
 ];
 
 pub(super) const COMPACTION: Command =
-    Command::new("compaction REVISION", 1..=1, "Drop the history before a revision", |context| {
+    Command::new("compaction REVISION", 1..=1, "Compact the history before a revision", |context| {
         Box::pin(compact(context))
     })
     .flags(&[Flag::bool(&["physical"], "Wait until the member has removed it")]);
 
 pub(super) const DEFRAG: Command =
-    Command::new("defrag", 0..=MANY, "Let each of the endpoints release unused disk space", |context| {
+    Command::new("defrag", 0..=MANY, "Release unused disk space on each endpoint", |context| {
         Box::pin(defragment(context))
     })
     .flags(&[endpoint::CLUSTER]);
 
 pub(super) const MOVE_LEADER: Command =
-    Command::new("move-leader ID", 1..=1, "Make another member the leader", |context| {
+    Command::new("move-leader ID", 1..=1, "Transfer leadership to another member", |context| {
         Box::pin(move_leader(context))
     })
     .notes("The current leader must be one of the endpoints, unless it serves only its own machine.");

@@ -9,17 +9,20 @@ use crate::tools::ctl::go;
 use crate::tools::ctl::methods::{self, Reply};
 use crate::tools::ctl::printer::Format;
 
-const PEER_URLS: Flag = Flag::text(&["peer-urls"], "The URLs for other members, separated by commas");
+const PEER_URLS: Flag = Flag::text(&["peer-urls"], "The member's peer URLs, separated by commas");
 
-pub(super) const COMMAND: Command = Command::group("member", "List and change the members", COMMANDS);
+pub(super) const COMMAND: Command = Command::group("member", "Manage cluster membership", COMMANDS);
 
 const COMMANDS: &[Command] = &[
     Command::new("list", 0..=MANY, "Print the members", |context| Box::pin(list(context)))
         .flags(&[keys::CONSISTENCY]),
     Command::new("add NAME", 1..=1, "Add a member, and print its settings", |context| Box::pin(add(context)))
-        .flags(&[PEER_URLS, Flag::bool(&["learner"], "It gets no vote until it is promoted")]),
-    Command::new("promote ID", 1..=1, "Give a learner its vote", |context| Box::pin(promote(context))),
-    Command::new("update ID", 1..=1, "Change the URLs of a member", |context| Box::pin(update(context)))
+        .flags(&[
+            PEER_URLS,
+            Flag::bool(&["learner"], "Add it as a learner, which does not vote until it is promoted"),
+        ]),
+    Command::new("promote ID", 1..=1, "Promote a learner to a voter", |context| Box::pin(promote(context))),
+    Command::new("update ID", 1..=1, "Update a member's peer URLs", |context| Box::pin(update(context)))
         .flags(&[PEER_URLS]),
     Command::new("remove ID", 1..=1, "Remove a member", |context| Box::pin(remove(context))),
 ];

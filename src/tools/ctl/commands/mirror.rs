@@ -38,7 +38,7 @@ const FLAGS: &[Flag] = &[
 
 const NOTES: &str = "\
 It runs until it is stopped or a write fails, and prints the number of copied changes every 30 seconds. \
-The copies have their own revisions, and no leases. Other keys of the destination stay.";
+The copies have their own revisions, and no leases. Other keys in the destination are unchanged.";
 
 pub(super) const COMMAND: Command = Command::new(
     "make-mirror DESTINATION",

@@ -21,7 +21,7 @@ use super::settings::GLOBAL_FLAGS;
 use crate::tools::utl::VERSION;
 
 const NOTES: &str = "\
-Options may be anywhere on the line. Each of those above also has a variable: ETCDCTL_ENDPOINTS for \
+Options may be anywhere on the line. Each global option also has an environment variable: ETCDCTL_ENDPOINTS for \
 --endpoints, and so on.
 
 Exit status: 0 success, 1 a request has failed or a flag is unknown, 2 the login has failed, 3 invalid \
@@ -50,7 +50,7 @@ const COMMANDS: &[Command] = &[
     maintenance::DEFRAG,
     maintenance::MOVE_LEADER,
     mirror::COMMAND,
-    Command::completion("completion SHELL", "Print completions of the program etcdctl for bash, zsh or fish"),
+    Command::completion("completion SHELL", "Print etcdctl completions for bash, zsh or fish"),
     user::COMMAND,
     role::COMMAND,
     auth::COMMAND,

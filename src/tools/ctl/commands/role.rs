@@ -16,7 +16,7 @@ pub(super) const COMMAND: Command = Command::group("role", "Manage roles", COMMA
 
 const COMMANDS: &[Command] = &[
     Command::new("add ROLE", 1..=1, "Create a role", |context| Box::pin(add(context))),
-    Command::new("get ROLE", 1..=1, "Print the rights of a role", |context| {
+    Command::new("get ROLE", 1..=1, "Print a role's permissions", |context| {
         Box::pin(async {
             print(&context.cluster().await?, &mut context.printer(), context.line.text(0)?).await
         })
@@ -25,13 +25,16 @@ const COMMANDS: &[Command] = &[
     Command::new(
         "grant-permission ROLE read|write|readwrite KEY [END]",
         3..=MANY,
-        "Add a right",
+        "Grant a permission to a role",
         |context| Box::pin(grant(context)),
     )
     .flags(&[keys::PREFIX, keys::FROM_KEY]),
-    Command::new("revoke-permission ROLE KEY [END]", 2..=MANY, "Remove a right", |context| {
-        Box::pin(revoke(context))
-    })
+    Command::new(
+        "revoke-permission ROLE KEY [END]",
+        2..=MANY,
+        "Revoke a permission from a role",
+        |context| Box::pin(revoke(context)),
+    )
     .flags(&[keys::PREFIX, keys::FROM_KEY]),
     Command::new("delete ROLE", 1..=1, "Delete a role", |context| Box::pin(delete(context))),
 ];

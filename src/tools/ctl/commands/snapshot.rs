@@ -25,7 +25,7 @@ const COMMANDS: &[Command] = &[
     Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
         Box::pin(save(context))
     })
-    .notes("The file has the format of etcd. After a failure, an older file with this name is unchanged."),
+    .notes("The file is in etcd's format. After a failure, an older file with this name is unchanged."),
     Command::offline("status FILE", "Check a snapshot, like 'quorate utl snapshot status'"),
     Command::offline(
         "restore FILE",

@@ -8,7 +8,7 @@ use crate::v2_client::Client;
 use crate::v3_client::Credentials;
 
 pub(super) const COMMAND: Command =
-    Command::group("upgrade", "Show or finish an upgrade of Quorate. etcd's tool lacks this", SUBCOMMANDS);
+    Command::group("upgrade", "Show or finish a rolling upgrade (Quorate only)", SUBCOMMANDS);
 
 const SUBCOMMANDS: &[Command] = &[
     Command::new("status", 0..=0, "Show whether an upgrade can be finished", |context| {
@@ -17,12 +17,17 @@ const SUBCOMMANDS: &[Command] = &[
             context.printer().say(&describe(&versions))
         })
     }),
-    Command::new("finish", 0..=0, "Use the new features. Afterwards, no member can go back", |context| {
-        Box::pin(async {
-            let versions = client(context).await?.finish_upgrade().await.map_err(failed)?;
-            context.printer().say(&describe_finished(&versions).map_err(failed)?)
-        })
-    }),
+    Command::new(
+        "finish",
+        0..=0,
+        "Enable the new features. Afterwards, no member can be downgraded",
+        |context| {
+            Box::pin(async {
+                let versions = client(context).await?.finish_upgrade().await.map_err(failed)?;
+                context.printer().say(&describe_finished(&versions).map_err(failed)?)
+            })
+        },
+    ),
 ];
 
 fn failed(error: impl std::fmt::Display) -> Error {

@@ -19,13 +19,13 @@ const COMMANDS: &[Command] = &[
         Flag::text(&["new-user-password"], "The password; NAME may then contain a colon"),
         Flag::bool(&["no-password"], "The user can only log in with a certificate"),
     ]),
-    Command::new("get NAME", 1..=1, "Print the roles of a user", |context| Box::pin(get(context)))
-        .flags(&[Flag::bool(&["detail"], "Also print the rights of these roles")]),
+    Command::new("get NAME", 1..=1, "Print a user's roles", |context| Box::pin(get(context)))
+        .flags(&[Flag::bool(&["detail"], "Also print each role's permissions")]),
     Command::new("list", 0..=0, "Print the names of all users", |context| Box::pin(list(context))),
     Command::new("passwd NAME", 1..=1, "Change a password", |context| Box::pin(passwd(context)))
         .flags(&[INTERACTIVE]),
-    Command::new("grant-role NAME ROLE", 2..=2, "Give a role to a user", |context| Box::pin(grant(context))),
-    Command::new("revoke-role NAME ROLE", 2..=2, "Take a role from a user", |context| {
+    Command::new("grant-role NAME ROLE", 2..=2, "Grant a role to a user", |context| Box::pin(grant(context))),
+    Command::new("revoke-role NAME ROLE", 2..=2, "Revoke a role from a user", |context| {
         Box::pin(revoke(context))
     }),
     Command::new("delete NAME", 1..=1, "Delete a user", |context| Box::pin(delete(context))),

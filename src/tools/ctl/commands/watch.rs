@@ -30,9 +30,9 @@ const WHOLE_STREAM: i64 = -1;
 
 const FLAGS: &[Flag] = &[
     keys::PREFIX,
-    Flag::int(&["rev"], "Begin with the changes of this revision"),
-    Flag::bool(&["prev-kv"], "Also print each key as it was before"),
-    Flag::bool(&["progress-notify"], "Print the revision from time to time while nothing changes"),
+    Flag::int(&["rev"], "Start watching at this revision"),
+    Flag::bool(&["prev-kv"], "Also print the previous key-value pair"),
+    Flag::bool(&["progress-notify"], "Print the revision periodically while nothing changes"),
     Flag::bool(&["interactive", "i"], "Read lines from stdin: 'watch' with arguments, or 'progress'"),
 ];
 
@@ -42,12 +42,14 @@ ETCD_WATCH_KEY and ETCD_WATCH_VALUE. The watch ends if it fails.
 
 ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END can replace KEY and END.";
 
-pub(super) const COMMAND: Command =
-    Command::new("watch KEY [END] [-- PROGRAM...]", 0..=MANY, "Print the changes of keys", |context| {
-        Box::pin(run(context))
-    })
-    .flags(FLAGS)
-    .notes(NOTES);
+pub(super) const COMMAND: Command = Command::new(
+    "watch KEY [END] [-- PROGRAM...]",
+    0..=MANY,
+    "Watch keys, and print their changes",
+    |context| Box::pin(run(context)),
+)
+.flags(FLAGS)
+.notes(NOTES);
 
 struct Watch {
     request: pb::WatchCreateRequest,

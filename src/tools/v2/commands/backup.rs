@@ -13,7 +13,7 @@ use crate::tools::v2::connect::DEFAULT_ENDPOINTS;
 use std::path::Path;
 
 const FLAGS: &[Flag] = &[
-    Flag::text(&["data-dir"], "data directory of a member of the cluster to save"),
+    Flag::text(&["data-dir"], "data directory of any member of the cluster to back up"),
     Flag::text(&["wal-dir"], "accepted for compatibility"),
     Flag::text(&["backup-dir"], "Path to the backup dir"),
     Flag::text(&["backup-wal-dir"], "accepted for compatibility"),

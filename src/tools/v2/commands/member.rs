@@ -23,7 +23,7 @@ const SUBCOMMANDS: &[Command] = &[
         "<memberID> <peerURLs>",
         |context| Box::pin(update(context)),
     ),
-    Command::new("promote", "give a member without a vote its vote", "<memberID>", |context| {
+    Command::new("promote", "promote a non-voting member to a voter", "<memberID>", |context| {
         Box::pin(promote(context))
     }),
     Command::new(

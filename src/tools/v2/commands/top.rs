@@ -25,7 +25,7 @@ pub(super) const COMMAND: Command =
     })
     .uses_args(0)
     .description(
-        "Requests are those for keys in the last 10 to 20 seconds. While\n   \
+        "Counts cover key requests in the last 10 to 20 seconds. While\n   \
          authentication is enabled, only root may see this. Needs Quorate.",
     )
     .flags(&[Flag::bool(&["once"], "print one screen; the default if stdout is not a terminal")]);

@@ -13,9 +13,12 @@ const SUBCOMMANDS: &[Command] = &[
         Box::pin(status(context))
     })
     .uses_args(0),
-    Command::new("finish", "use the new features; afterwards, no member can go back", "", |context| {
-        Box::pin(finish(context))
-    })
+    Command::new(
+        "finish",
+        "enable the new features; afterwards, no member can be downgraded",
+        "",
+        |context| Box::pin(finish(context)),
+    )
     .uses_args(0),
 ];
 

@@ -46,7 +46,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "strict-reads",
         |c| c.strict_reads,
         "quorate",
-        "If there is no leader, reads without quorum=true fail instead of returning old data",
+        "If there is no leader, reads without quorum=true fail instead of returning stale data",
         |d, on| {
             d.config.strict_reads = on;
             Ok(())
@@ -57,7 +57,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "web-editing",
         |c| c.web_editing,
         "quorate",
-        "Let users create, change and delete keys on the web page of this member",
+        "Let users create, change and delete keys on this member's web page",
         |d, on| {
             d.config.web_editing = on;
             Ok(())
@@ -66,10 +66,10 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     valued(
         Clients,
         "auth-guest",
-        "RIGHTS",
+        "MODE",
         |c| if c.auth_guest { "etcd" } else { "none" }.into(),
         "quorate",
-        "Rights of clients without credentials when authentication is enabled: none, or etcd for all rights",
+        "Permissions for clients without credentials when authentication is enabled: none, or etcd for full access",
         |d, v| {
             d.config.auth_guest = match v {
                 "none" => false,
@@ -83,7 +83,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         Clients,
         "max-connections-per-address",
         "NUMBER",
-        "all that others do not need",
+        "any that other addresses do not need",
         "quorate",
         "Maximum number of client connections from one address",
         |d, v| {
@@ -109,7 +109,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "URLS",
         "none",
         "3.4",
-        "Further URLs that serve only metrics and health checks, also to clients without a user",
+        "Additional URLs that serve only metrics and health checks, without a login",
         |d, v| {
             d.config.listen_metrics_urls = d.without_sockets(v)?;
             Ok(())
@@ -131,7 +131,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "enable-v2",
         |c| c.enable_v2,
         "3.4",
-        "Serve the keys of the v2 API and the discovery service",
+        "Serve the v2 keys API and the discovery service",
         |d, on| {
             d.config.enable_v2 = on;
             Ok(())
@@ -143,7 +143,8 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "NUMBER",
         |c| if c.report_v3 { "3" } else { "2" }.into(),
         "quorate",
-        "What /version says: 2, or 3 for kubeadm. With 3, set etcd_api in Vault, or it may change its API and find no data",
+        "The etcd version that /version reports: 2, or 3 for kubeadm. With 3, set etcd_api in Vault, or it may \
+         switch APIs and find no data",
         |d, v| {
             d.config.report_v3 = match v {
                 "2" => false,
@@ -159,7 +160,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "KIND",
         |_| "simple".into(),
         "3.4",
-        "Tokens of the v3 API: simple, or signed ones, such as jwt,sign-method=RS256,priv-key=FILE,ttl=5m",
+        "Type of v3 auth tokens: simple, or JWT, such as jwt,sign-method=RS256,priv-key=FILE,ttl=5m",
         |d, v| {
             match v.split_once(',').unwrap_or((v, "")) {
                 ("jwt", options) => d.config.jwt_options = Some(options.to_owned()),
@@ -175,7 +176,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "SECONDS",
         |c| c.auth_token_ttl.as_secs().to_string(),
         "3.4",
-        "How long a token of the v3 API is valid after its last use",
+        "How long a v3 auth token is valid after its last use",
         |d, v| {
             if let Some(seconds) = positive(d, "auth-token-ttl", v) {
                 d.config.auth_token_ttl = Duration::from_secs(seconds.into());
@@ -189,7 +190,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "NUMBER",
         |c| c.max_streams.to_string(),
         "3.4",
-        "Maximum number of calls at the same time on one connection with HTTP/2; 0: 4096 for each GiB of memory, at least 10000",
+        "Maximum number of concurrent streams per HTTP/2 connection. 0 means 4096 per GiB of memory, at least 10000",
         |d, v| {
             d.config.max_streams = positive(d, "max-concurrent-streams", v).unwrap_or(d.config.max_streams);
             Ok(())
@@ -224,7 +225,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "DURATION",
         |c| format!("{:?}", c.grpc_keepalive_interval),
         "3.4",
-        "How often a client with HTTP/2 gets a ping; 0 for never",
+        "Interval between pings to HTTP/2 clients; 0 disables pings",
         |d, v| {
             let interval = duration(d, "grpc-keepalive-interval", v);
             d.config.grpc_keepalive_interval = interval.unwrap_or(d.config.grpc_keepalive_interval);
@@ -237,7 +238,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "DURATION",
         |c| format!("{:?}", c.grpc_keepalive_timeout),
         "3.4",
-        "How long a client may be silent after a ping before it loses its connection; 0 for no pings",
+        "Close a connection that is silent for this long after a ping; 0 disables pings",
         |d, v| {
             let timeout = duration(d, "grpc-keepalive-timeout", v);
             d.config.grpc_keepalive_timeout = timeout.unwrap_or(d.config.grpc_keepalive_timeout);
@@ -248,7 +249,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         Clients,
         "warning-unary-request-duration",
         "DURATION",
-        "1s, and 300ms for v3 calls in the edition for etcd 3",
+        "1s, and 300ms for v3 calls in the etcd 3 edition",
         "3.6",
         "Requests that take longer are logged as slow",
         slow_request,

@@ -36,7 +36,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "STATE",
         |c| if c.initial_cluster_state == ClusterState::New { "new" } else { "existing" }.into(),
         "2.0",
-        "new, or existing to join a cluster, but never found one",
+        "new may bootstrap a cluster; existing only joins one",
         |d, v| {
             d.config.initial_cluster_state = match v {
                 "new" => ClusterState::New,
@@ -76,7 +76,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "URLS",
         "none",
         "3.6",
-        "Client URLs of a discovery service with the v3 API",
+        "Client URLs of a v3 discovery service",
         |d, v| {
             d.config.discovery_v3.endpoints = list(v);
             Ok(())
@@ -88,7 +88,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "TOKEN",
         "none",
         "3.6",
-        "The token of the new cluster at -discovery-endpoints",
+        "The new cluster's token at -discovery-endpoints",
         |d, v| {
             v.clone_into(&mut d.config.discovery_v3.token);
             Ok(())
@@ -100,7 +100,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "DOMAIN",
         "none",
         "2.3",
-        "Domain whose DNS SRV records for etcd-server (or etcd-server-ssl, with TLS) list the members of the cluster",
+        "Domain whose DNS SRV records for etcd-server (or etcd-server-ssl, with TLS) list the cluster members",
         |d, v| {
             d.config.discovery_srv = Some(v.to_owned());
             Ok(())
@@ -124,7 +124,8 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "WHAT",
         |c| if c.standby { "standby" } else { "exit" }.into(),
         "2.0",
-        "What to do if the cluster of the token has formed without this machine: standby (or proxy) joins it without a vote, exit ends with an error",
+        "What to do if the token's cluster has bootstrapped without this machine: standby (or proxy) joins it \
+         without a vote, exit fails with an error",
         |d, v| {
             // A standby can replace an etcd proxy, because it serves clients too.
             d.config.standby = match v {
@@ -140,7 +141,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "strict-reconfig-check",
         |c| c.strict_reconfig_check,
         "2.3",
-        "Reject membership changes after which the running members would not be a quorum",
+        "Reject membership changes that would cause a loss of quorum",
         |d, on| {
             d.config.strict_reconfig_check = on;
             Ok(())
@@ -151,7 +152,8 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "force-new-cluster",
         |c| c.force_new_cluster,
         "2.0",
-        "Remove all other members from the cluster. The last resort after a permanent loss of quorum",
+        "Remove all other members from the cluster. Acts once: it removes none if the previous start also had this \
+         flag. For disaster recovery after a permanent loss of quorum, prefer `quorate recover`",
         |d, on| {
             d.config.force_new_cluster = on;
             Ok(())

@@ -22,7 +22,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-request-timeout",
         "DURATION",
         "3.6",
-        "Timeout of one request there. The default is 5s",
+        "Timeout for each request to -discovery-endpoints. The default is 5s",
         Effect::Text(|d, v| {
             if let Some(time) = positive_duration(d, "discovery-request-timeout", v) {
                 d.config.discovery_v3.request_timeout = time;
@@ -34,7 +34,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-insecure-transport",
         "",
         "3.6",
-        "With false, -discovery-endpoints without a scheme use TLS",
+        "If false, -discovery-endpoints without a scheme use TLS",
         Effect::Switch(|d, on| {
             d.config.discovery_v3.insecure_transport = on;
             Ok(())
@@ -44,7 +44,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-insecure-skip-tls-verify",
         "",
         "3.6",
-        "Accept every certificate of -discovery-endpoints",
+        "Skip certificate verification for -discovery-endpoints",
         Effect::Switch(|d, on| {
             d.config.discovery_v3.skips_verification = on;
             Ok(())
@@ -54,7 +54,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-cert",
         "FILE",
         "3.6",
-        "The certificate of this member for -discovery-endpoints",
+        "Client certificate for -discovery-endpoints",
         Effect::Text(|d, v| {
             d.config.discovery_v3.cert = Some(path(v));
             Ok(())
@@ -64,7 +64,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-key",
         "FILE",
         "3.6",
-        "The key of this certificate",
+        "Private key for -discovery-cert",
         Effect::Text(|d, v| {
             d.config.discovery_v3.key = Some(path(v));
             Ok(())
@@ -74,7 +74,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-cacert",
         "FILE",
         "3.6",
-        "The authorities of -discovery-endpoints. The default is those of the system",
+        "CA bundle for -discovery-endpoints. The default is the system's CAs",
         Effect::Text(|d, v| {
             d.config.discovery_v3.cacert = Some(path(v));
             Ok(())
@@ -84,7 +84,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-user",
         "NAME[:PASSWORD]",
         "3.6",
-        "The user at -discovery-endpoints",
+        "User name for -discovery-endpoints",
         Effect::Text(|d, v| {
             v.clone_into(&mut d.config.discovery_v3.user);
             Ok(())
@@ -94,7 +94,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "discovery-password",
         "PASSWORD",
         "3.6",
-        "The password of this user",
+        "Password for -discovery-user",
         Effect::Text(|d, v| {
             v.clone_into(&mut d.config.discovery_v3.password);
             Ok(())

@@ -82,7 +82,7 @@ impl Group {
         (Self::Healing, "Self-healing"),
         (Self::Etcd04, "Addresses, as in etcd 0.4"),
         (Self::Tls, "TLS"),
-        (Self::Clients, "Requests of clients"),
+        (Self::Clients, "Client requests"),
         (Self::Tuning, "Limits and tuning"),
     ];
 }

@@ -11,14 +11,15 @@ use std::time::Duration;
 pub(super) static HEALING_FLAGS: &[Flag] = &[
     Flag {
         default: DefaultValue::Described(
-            "on for a new cluster that quorate forms from a discovery token, or from a list and a secret",
+            "on for a new cluster that quorate bootstraps from a discovery token, or from a member list and a secret",
         ),
         ..switch(
             Healing,
             "self-healing",
             |_| false,
             "quorate",
-            "Move the votes of dead members to standbys, and drop dead standbys. This flag and the -cluster flags count until the cluster has such settings; `quorate healing` changes them later",
+            "Replace dead voters with standbys, and remove dead standbys. This flag and the -cluster flags apply \
+             until the cluster has stored these settings; then change them with `quorate healing`",
             |d, on| {
                 d.config.self_healing = Some(on);
                 Ok(())
@@ -31,7 +32,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "N",
         "the size of the discovery token",
         "0.4",
-        "The number of voters that the cluster keeps",
+        "Target number of voters",
         |d, v| {
             d.config.cluster_active_size = positive(d, "cluster-active-size", v);
             Ok(())
@@ -43,7 +44,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "N",
         |c| c.cluster_max_members.to_string(),
         "quorate",
-        "The number of members with data, at most 64. Further machines forward their clients to the members",
+        "Maximum number of members that store data, up to 64. Additional machines forward client requests to the members",
         |d, v| {
             let count = number(v).ok().filter(|count| (1..=64).contains(count));
             d.config.cluster_max_members = count.ok_or("it must be a number from 1 to 64")?;
@@ -56,7 +57,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "S",
         |c| c.cluster_vote_delay.as_secs().to_string(),
         "quorate",
-        "How long a voter may be silent before a standby gets its vote, in seconds",
+        "How long a voter may be unreachable before a standby gets its vote, in seconds",
         |d, v| {
             d.config.cluster_vote_delay = seconds(v)?;
             Ok(())
@@ -68,7 +69,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "S",
         |c| c.cluster_remove_delay.as_secs().to_string(),
         "0.4",
-        "How long a standby may be silent before it is dropped, in seconds",
+        "How long a standby may be unreachable before it is removed, in seconds",
         |d, v| {
             if let Some(time) = seconds_or_warn(d, "cluster-remove-delay", v) {
                 d.config.cluster_remove_delay = time;
@@ -82,7 +83,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "S",
         |c| c.cluster_sync_interval.as_secs().to_string(),
         "0.4",
-        "How often a machine that forwards its clients asks for a place, in seconds",
+        "How often a forwarder tries to become a member, in seconds",
         |d, v| {
             if let Some(time) = seconds_or_warn(d, "cluster-sync-interval", v) {
                 d.config.cluster_sync_interval = time;
@@ -96,7 +97,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "NAME",
         "none",
         "quorate",
-        "The zone, rack or room of this machine. The cluster spreads its votes over the zones",
+        "This machine's failure domain, such as an availability zone or rack. The cluster spreads its voters across zones",
         |d, v| {
             v.clone_into(&mut d.config.zone);
             Ok(())
@@ -107,7 +108,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "may-vote",
         |c| c.may_vote,
         "quorate",
-        "With false, this machine stays a standby. A founder passes its vote on when a standby is ready",
+        "If false, this machine stays a standby. An initial member transfers its vote when a standby is ready",
         |d, on| {
             d.config.may_vote = on;
             Ok(())
@@ -119,7 +120,8 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "HOSTS",
         "none",
         "0.4",
-        "Peer addresses of members, or a DNS name for them, as HOST:PORT. A machine joins through them if its discovery service, or its list with a secret, leads to no member",
+        "Peer addresses of members, or a DNS name for them, as HOST:PORT. A machine joins through them if it finds \
+         no member through discovery, or through a member list with a secret",
         |d, v| {
             // Alone, the member would form a cluster of its own.
             let advice =

@@ -12,7 +12,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "FILE",
         "none",
         "3.4",
-        "Read settings from this file: a YAML file of etcd, or a cloud-config with coreos: etcd:",
+        "Read settings from this file: an etcd YAML file, or a cloud-config with coreos: etcd:",
         |_, _| Ok(()),
     ),
     valued(
@@ -27,14 +27,22 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(Member, "data-dir", "DIR", "<name>.etcd", "0.1", "Directory for the data of this member", |d, v| {
+    text(Member, "data-dir", "DIR", "<name>.etcd", "0.1", "This member's data directory", |d, v| {
         d.config.data_dir = Some(path(v));
         Ok(())
     }),
-    text(Member, "wal-dir", "DIR", "in -data-dir", "2.3", "Directory for the log of a new member", |d, v| {
-        d.config.wal_dir = Some(path(v));
-        Ok(())
-    }),
+    text(
+        Member,
+        "wal-dir",
+        "DIR",
+        "in -data-dir",
+        "2.3",
+        "Directory for a new member's write-ahead log",
+        |d, v| {
+            d.config.wal_dir = Some(path(v));
+            Ok(())
+        },
+    ),
     valued(
         Member,
         "listen-client-urls",
@@ -129,7 +137,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "strict-config",
         |c| c.strict_config,
         "quorate",
-        "Do not start if there are warnings about settings, TLS files or the data directory",
+        "Refuse to start if there are warnings about settings, TLS files or the data directory",
         |d, on| {
             d.config.strict_config = on;
             Ok(())

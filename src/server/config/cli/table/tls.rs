@@ -61,7 +61,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "FILE",
         "none",
         "2.1",
-        "Certificate authority of the clients. If set, every client needs a certificate",
+        "CA for client certificates. If set, every client needs a certificate",
         |d, v| {
             d.config.client_tls.trusted_ca = Some(path(v));
             Ok(())
@@ -72,13 +72,13 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "client-cert-auth",
         |c| c.client_cert_auth,
         "2.1",
-        "Require certificates of clients. If the common name is a user, the client needs no password",
+        "Require client certificates. If the common name is a user name, the client needs no password",
         |d, on| {
             d.config.client_cert_auth = on;
             Ok(())
         },
     ),
-    text(Tls, "client-crl-file", "FILE", "none", "3.2", "Revocation list for clients", |d, v| {
+    text(Tls, "client-crl-file", "FILE", "none", "3.2", "Revocation list for client certificates", |d, v| {
         d.config.client_tls.crl = Some(path(v));
         Ok(())
     }),
@@ -88,7 +88,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "FILE",
         "none",
         "0.1",
-        "Certificate for the peer port and for calls to other members",
+        "Certificate for the peer port and for connections to other members",
         |d, v| {
             d.config.peer_tls.cert = Some(path(v));
             Ok(())
@@ -104,13 +104,13 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "FILE",
         "none",
         "2.1",
-        "Certificate authority of the members, not the one of the clients",
+        "CA for peer certificates. Use a different CA for clients",
         |d, v| {
             d.config.peer_tls.trusted_ca = Some(path(v));
             Ok(())
         },
     ),
-    text(Tls, "peer-crl-file", "FILE", "none", "3.2", "Revocation list for members", |d, v| {
+    text(Tls, "peer-crl-file", "FILE", "none", "3.2", "Revocation list for peer certificates", |d, v| {
         d.config.peer_tls.crl = Some(path(v));
         Ok(())
     }),
@@ -120,7 +120,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "FILE",
         "-cert-file",
         "3.5",
-        "Certificate for requests to a discovery service or an etcd with https",
+        "Client certificate for HTTPS requests to a discovery service or to etcd",
         |d, v| {
             d.config.client_tls.client_cert = Some(path(v));
             Ok(())
@@ -136,7 +136,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "FILE",
         "-peer-cert-file",
         "3.5",
-        "Certificate for calls to other members",
+        "Client certificate for connections to other members",
         |d, v| {
             d.config.peer_tls.client_cert = Some(path(v));
             Ok(())
@@ -160,7 +160,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "HOSTS",
         "any",
         "3.4",
-        "The certificate of every client must be for one of these hosts",
+        "Client certificates must be valid for one of these hosts",
         |d, v| {
             d.config.client_allowed.hosts = list(v);
             Ok(())
@@ -172,7 +172,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "NAMES",
         "any",
         "quorate",
-        "The certificate of every client must have one of these common names",
+        "Client certificates must have one of these common names",
         |d, v| {
             d.config.client_allowed.common_names = list(v);
             Ok(())
@@ -184,7 +184,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "HOSTS",
         "any",
         "3.4",
-        "The certificate of every member must be for one of these hosts",
+        "Peer certificates must be valid for one of these hosts",
         |d, v| {
             d.config.peer_allowed.hosts = list(v);
             Ok(())
@@ -196,7 +196,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "NAMES",
         "any",
         "3.3",
-        "The certificate of every member must have one of these common names",
+        "Peer certificates must have one of these common names",
         |d, v| {
             d.config.peer_allowed.common_names = list(v);
             Ok(())
@@ -208,7 +208,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "NAMES",
         "all secure ones",
         "3.3",
-        "Cipher suites for both ports, with the names of Go",
+        "Cipher suites for both ports, named as in Go",
         cipher_suites,
     ),
     valued(
@@ -243,7 +243,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "peer-auto-tls",
         |c| c.peer_auto_tls,
         "3.4",
-        "Encrypt the peer port with a self-signed certificate, and check no certificates",
+        "Encrypt the peer port with a self-signed certificate, and skip certificate verification",
         |d, on| {
             d.config.peer_auto_tls = on;
             Ok(())
@@ -255,7 +255,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "YEARS",
         |c| c.self_signed_cert_validity.to_string(),
         "3.5",
-        "Validity of these certificates",
+        "Validity period of self-signed certificates",
         |d, v| {
             d.config.self_signed_cert_validity = number(v)?;
             Ok(())
@@ -266,7 +266,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "peer-client-cert-auth",
         |c| c.peer_client_cert_auth,
         "2.1",
-        "Require certificates of members even without -peer-trusted-ca-file",
+        "Require peer certificates even without -peer-trusted-ca-file",
         |d, on| {
             d.config.peer_client_cert_auth = on;
             Ok(())
@@ -277,7 +277,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "peer-skip-client-san-verification",
         |c| c.peer_skip_client_san_verification,
         "3.6",
-        "Let members call with certificates for other hosts than their own",
+        "Accept a connecting member's certificate even if it names a different host",
         |d, on| {
             d.config.peer_skip_client_san_verification = on;
             Ok(())

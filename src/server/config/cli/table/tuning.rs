@@ -11,7 +11,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "MS",
         |c| c.heartbeat_interval.as_millis().to_string(),
         "2.0",
-        "Interval of the leader's heartbeats",
+        "Interval between the leader's heartbeats",
         |d, v| {
             d.config.heartbeat_interval = milliseconds(v)?;
             Ok(())
@@ -34,7 +34,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "leader-handover",
         |c| c.leader_handover,
         "quorate",
-        "As the leader, hand over to a member with a clearly better disk or network",
+        "Transfer leadership to a member with a clearly better disk or network",
         |d, on| {
             d.config.leader_handover = on;
             Ok(())
@@ -47,7 +47,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             "N",
             |c| c.snapshot_count.to_string(),
             "0.1",
-            "Applied log entries between two checkpoints; a large state allows one for each KiB",
+            "Applied log entries between two checkpoints; for a large state, one per KiB of state",
             |d, v| {
                 // As in etcd, 0 means the default.
                 if let count @ 1.. = number::<u64>(v)? {
@@ -64,7 +64,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| c.log_bytes_min.to_string(),
         "quorate",
-        "Lower bound of the log between two checkpoints, which is 60 % of the state",
+        "Lower bound for the log size that triggers a checkpoint, normally 60 % of the state size",
         |d, v| {
             d.config.log_bytes_min = size(v)?;
             Ok(())
@@ -76,7 +76,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| if c.log_bytes_max == u64::MAX { "none".to_owned() } else { c.log_bytes_max.to_string() },
         "quorate",
-        "Upper bound of the log between two checkpoints",
+        "Upper bound for the log size that triggers a checkpoint",
         |d, v| {
             d.config.log_bytes_max = if v == "none" { u64::MAX } else { size(v)? };
             Ok(())
@@ -112,7 +112,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         "0",
         "quorate",
-        "Maximum memory for old revisions of the v3 API; 0: 256 MiB, at most 1/16 of the memory",
+        "Maximum memory for old v3 revisions. 0 means 256 MiB, at most 1/16 of the memory",
         |d, v| {
             d.config.v3_history_bytes = size(v)?;
             Ok(())
@@ -124,7 +124,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| c.quota_backend_bytes.to_string(),
         "3.0",
-        "Maximum memory for all keys. 0 means up to half of the memory of the machine or container, -1 no limit",
+        "Maximum memory for all keys. 0 means up to half of the machine's or container's memory; -1 means no limit",
         |d, v| {
             d.config.quota_backend_bytes = size(v)?;
             Ok(())
@@ -148,7 +148,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| c.max_request_bytes.to_string(),
         "3.1",
-        "Maximum size of the body of a client's request",
+        "Maximum size of a client request body",
         |d, v| {
             let bytes: usize = size(v)?;
             if bytes > COMMAND_BYTES_MAX {
@@ -169,7 +169,8 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "batch-scheduling",
         |c| c.batch_scheduling,
         "quorate",
-        "Run the threads that serve clients with SCHED_BATCH. Faster on a dedicated machine, slower if other programs keep the processors busy",
+        "Run the threads that serve clients with SCHED_BATCH. Faster on a dedicated machine, slower if other \
+         programs keep the CPUs busy",
         |d, on| {
             d.config.batch_scheduling = on;
             Ok(())

@@ -8,7 +8,7 @@ const HEAD: &str = "\
 
 # Flags
 
-These are all flags of a member. Each is also a variable and a key in a file: see [Configure](configure.md).
+These are all server flags. Each is also an environment variable and a configuration file key: see [Configure](configure.md).
 ";
 
 /// Escapes what has a meaning in a table of Markdown.
@@ -38,7 +38,7 @@ fn page() -> String {
             })
         });
     }
-    page += &section("Other flags of etcd", &["meaning"], |flag| {
+    page += &section("Other etcd flags", &["meaning"], |flag| {
         let has_effect = matches!(flag.effect, Effect::Text(_) | Effect::Switch(_));
         (flag.group == Group::Hidden && has_effect).then(|| cell(flag.help))
     });

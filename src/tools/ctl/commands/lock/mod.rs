@@ -46,7 +46,7 @@ pub(super) const LOCK: Command =
     .notes(NOTES);
 
 pub(super) const ELECT: Command =
-    Command::new("elect NAME [VALUE]", 1..=2, "Become the leader of an election, or observe it", |context| {
+    Command::new("elect NAME [VALUE]", 1..=2, "Campaign in a leader election, or observe it", |context| {
         Box::pin(elect(context))
     })
     .flags(&[Flag::bool(&["listen", "l"], "Print each leader and its value")]);

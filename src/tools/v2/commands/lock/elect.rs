@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
     "elect",
-    "become and remain the leader of an election",
+    "campaign in a leader election, and stay the leader",
     "<key> <value> [-- <command> [args...]]",
     |context| Box::pin(run(context)),
 )
