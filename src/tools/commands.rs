@@ -134,7 +134,8 @@ fn unknown(name: &str) -> String {
         Some(parent) => format!(", did you mean quorate {} {name}?", parent.name()),
         None => suggestion(name, "", COMMANDS.iter().map(Command::name)),
     };
-    format!("unknown command {name:?}{hint}; see --help")
+    let see = if hint.is_empty() { "; see" } else { " See" };
+    format!("unknown command {name:?}{hint}{see} --help")
 }
 
 /// The beginning of the help.
@@ -182,7 +183,7 @@ impl Tool for Man {
 #[test]
 fn unknown_commands_get_a_hint_and_the_help_fits_the_screen() {
     for (name, hint) in [
-        ("chekc", "mean check?"),
+        ("chekc", "mean check? See --help"),
         ("get", "quorate ctl get?"),
         ("set", "quorate v2 set?"),
         ("server", "\"server\"; see"),

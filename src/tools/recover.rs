@@ -29,6 +29,9 @@ pub(super) struct Args {
     /// The running member's data directory [default: /var/lib/quorate or ./default.etcd]
     #[arg(env = "ETCD_DATA_DIR", value_name = "DATA-DIR")]
     data_dir: Option<PathBuf>,
+    /// The data directory as a flag, which overrides the argument and the environment
+    #[arg(long = "data-dir", value_name = "DIR")]
+    data_dir_flag: Option<PathBuf>,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -62,7 +65,8 @@ impl Args {
     fn find_data_dir(&self) -> Result<PathBuf, Failure> {
         // `inspect` reports a directory that this user may not write.
         let usual = || USUAL_DIRS.iter().map(PathBuf::from).find(|dir| dir.exists());
-        let dir = self.data_dir.clone().or_else(usual).ok_or("name the data directory of the member")?;
+        let given = self.data_dir_flag.as_ref().or(self.data_dir.as_ref());
+        let dir = given.cloned().or_else(usual).ok_or("name the data directory of the member")?;
         storage::inspect(&dir, None, Audience::Operator)?;
         if !storage::has_member(&dir) {
             return Err(format!(

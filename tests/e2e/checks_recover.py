@@ -231,6 +231,7 @@ def without_healing(ctx):
     expect(named_survivor(ctx, members) is survivor, "the members name different survivors")
 
     quorate(ctx, "recover", survivor.data, code=1, says="there is no terminal")
+    quorate(ctx, "recover", "--data-dir", survivor.data, code=1, says="there is no terminal")
     command = [ctx.programs["quorate"], "recover", survivor.data]
     expect_equal(answer_on_terminal(ctx, command, "no\n")[0], 1, "the exit code after a no")
     expect_no_right(ctx, survivor)

@@ -289,7 +289,9 @@ fn command_line(
         }
         let Some((flag, alias)) = table::find(name) else {
             let known = table::all().map(|flag| flag.name);
-            return Err(format!("unknown flag -{name}{}; see --help-all", suggestion(name, "-", known)));
+            let hint = suggestion(name, "-", known);
+            let see = if hint.is_empty() { "; see" } else { " See" };
+            return Err(format!("unknown flag -{name}{hint}{see} --help-all"));
         };
         if let Some(old) = alias {
             warnings.push(format!("[deprecated] use -{}, not -{old}", flag.name));

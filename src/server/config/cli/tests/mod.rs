@@ -215,10 +215,10 @@ fn flags_of_other_etcd_versions_cause_warnings() {
 #[test]
 fn errors_name_the_flag_and_its_value() {
     let cases: &[(&str, &str)] = &[
-        ("-nmae x", "unknown flag -nmae, did you mean -name?; see --help-all"),
+        ("-nmae x", "unknown flag -nmae, did you mean -name? See --help-all"),
         (
             "--listen-client-url x",
-            "unknown flag -listen-client-url, did you mean -listen-client-urls?; see --help-all",
+            "unknown flag -listen-client-url, did you mean -listen-client-urls? See --help-all",
         ),
         ("--qqqqqqqqq", "unknown flag -qqqqqqqqq; see --help-all"),
         ("-name", "flag needs an argument: -name NAME"),
