@@ -31,8 +31,9 @@ const HASH_SPEED_MIN: u64 = 4 << 20;
                   member, but not all members could be compared."
 )]
 pub(crate) enum Args {
-    /// Report obstacles and the expected downtime, without changing anything. A running etcd is asked for a snapshot, which
-    /// goes to TMPDIR. If that needs a user or other certificates, set etcdctl's environment variables
+    /// Report obstacles and the expected downtime, without changing anything. A running etcd is asked for a
+    /// snapshot, which goes to TMPDIR. If that needs a user or other certificates, set etcdctl's
+    /// environment variables
     Check {
         /// The flags that etcd runs with
         #[arg(allow_hyphen_values = true, trailing_var_arg = true)]

@@ -23,9 +23,9 @@ use std::time::Duration;
     name = "quorate archive",
     about = "Back up a cluster continuously, for point-in-time recovery. New members are discovered automatically. \
              With authentication, this requires the root role.",
-    after_help = "`quorate check DIR` verifies the archive, and shows the period that it covers. `quorate restore \
-                  DIR --until \
-                  POINT` creates a new cluster from it, and `quorate undo --from DIR` restores individual keys.\n\n\
+    after_help = "`quorate check DIR` verifies the archive, and shows the period that it covers. \
+                  `quorate restore DIR --until POINT` creates a new cluster from it, and \
+                  `quorate undo --from DIR` restores individual keys.\n\n\
                   Exit status: 0 after a signal, 1 a disk error, or the members rejected the request, 2 wrong arguments."
 )]
 pub(crate) struct Args {

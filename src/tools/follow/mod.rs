@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 /// How long a change waits for further ones, so that a burst causes one run.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// The first and the longest pause before a failed run is retried. It doubles after each failure.
+/// The first and the longest pause before a failed run is repeated. It doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 

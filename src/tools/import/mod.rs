@@ -27,7 +27,7 @@ use to_etcd::copy_to_etcd;
                       convert the data of a stopped etcd to a backup\n  \
                       quorate import --from QUORATE --to ETCD\n      \
                       copy all keys to an empty etcd",
-    after_help = "Every command can be interrupted and rerun. Before you rerun a copy to etcd, empty that cluster.\n\n\
+    after_help = "Every command can be interrupted and rerun. Before you rerun a copy to etcd, empty the destination.\n\n\
                   Exit status: 0 success, 1 failure, 2 wrong arguments.",
     group(ArgGroup::new("task").required(true).args(["from", "cut_over", "abort", "from_dir"]))
 )]
