@@ -76,12 +76,17 @@ impl Interruptions {
         };
         tokio::select! {
             () = app.shutdown.cancelled() => Interruption::Shutdown,
-            () = leader_lost(app), if self.needs_leader => Interruption::NoLeader,
+            () = leader_lost(app), if self.needs_leader => no_leader(app),
             // A member that can only receive still knows its leader.
-            () = app.member.cut_off_for(leaderless), if self.needs_leader => Interruption::NoLeader,
+            () = app.member.cut_off_for(leaderless), if self.needs_leader => no_leader(app),
             () = cut_off, if self.resumes => Interruption::CutOff,
         }
     }
+}
+
+/// A stalled member cannot tell whether the cluster has a leader, so its clients should try another member.
+fn no_leader(app: &App) -> Interruption {
+    if app.member.is_stalled() { Interruption::CutOff } else { Interruption::NoLeader }
 }
 
 async fn leader_lost(app: &App) {
