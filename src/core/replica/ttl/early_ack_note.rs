@@ -85,6 +85,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_ping_for_an_earlier_process_withdraws_no_assumed_note() {
+        for (session, is_open) in [(1, true), (2, false)] {
+            let mut note = EarlyAckNote::new(true);
+            note.on_leader_ping(
+                5,
+                2,
+                &Ping { leads_term: 5, receiver_session: Some(session), ..Ping::default() },
+            );
+            assert_eq!(note.has_open_early_acks(), is_open);
+        }
+    }
+
+    #[test]
     fn only_a_newer_ping_of_the_present_term_withdraws_a_note() {
         for (leads_term, sent_micros, is_open) in
             [(5, 101, false), (5, 100, true), (4, 101, true), (0, 101, true)]
@@ -113,6 +126,7 @@ mod tests {
             (open((5, 900)), settled((6, 100)), false, "a later leader has settled them"),
             (open((5, 200)), settled((5, 100)), true, "one has missed the early acknowledgements"),
             (open((6, 100)), settled((5, 900)), true, "a later leader has made them"),
+            (open((5, 100)), open((5, 100)), true, "both have the same report"),
             (open((5, 100)), settled((5, 100)), true, "the order is unknown"),
             (EarlyAckNote::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
             (open((5, 100)), EarlyAckNote::new(false), true, "one has never heard a leader"),

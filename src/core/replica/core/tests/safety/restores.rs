@@ -72,3 +72,26 @@ fn a_restored_member_abstains_until_it_has_all_committed_entries() {
     net.run(100);
     assert_eq!(read(&mut net, lags), None);
 }
+
+#[test]
+fn a_heartbeat_shows_lost_entries_only_if_the_present_leader_commits_an_unknown_one() {
+    // The follower's log ends with an uncommitted entry of term 2.
+    for (term, beyond_log, commit_term, has_lost) in
+        [(2, 0, 2, false), (2, 0, 0, false), (3, 0, 3, true), (2, 1, 0, true), (1, 1, 1, false)]
+    {
+        let (mut net, from, [to, other]) = three_voters();
+        net.silent.extend([to, other]);
+        assert!(!set(&mut net, from, "new"));
+        let last = net.members[&to].node.log().last_position();
+        assert_eq!(last.term, 2);
+        let (msg_type, commit) = (MessageType::MsgHeartbeat, last.index + beyond_log);
+        let mut heartbeat = Message { msg_type, from, to, term, commit, ..Message::default() };
+        borrowed::set_commit_term(&mut heartbeat, commit_term);
+        deliver_message(&mut net, heartbeat);
+        assert_eq!(
+            net.members[&to].participant.has_lost_entries(),
+            has_lost,
+            "{term} {beyond_log} {commit_term}"
+        );
+    }
+}

@@ -97,3 +97,16 @@ fn a_successor_without_a_committed_write_loses_the_election() {
     assert_eq!(net.leader(), other);
     assert_eq!(read(&mut net, to).as_deref(), Some("new"));
 }
+
+#[test]
+fn a_member_that_waits_for_its_data_does_not_elect_a_wiped_one() {
+    for (index, votes) in [(LogPosition::FOUNDING.index, false), (99, true)] {
+        let mut net = Net::with_programs(&[]);
+        let state = State::joining(7, (1..=3).map(|id| (id, info(id))).collect(), LIMITS);
+        net.start(1, state, LogPosition::default(), HardState::default());
+        net.run(12);
+        let (msg_type, log_term) = (MessageType::MsgRequestVote, LogPosition::FOUNDING.term);
+        let request = Message { msg_type, from: 2, to: 1, term: 2, index, log_term, ..Message::default() };
+        assert_eq!(has_vote(&intercept(&mut net, 1, 2, |net| deliver_message(net, request))), votes);
+    }
+}
