@@ -69,6 +69,8 @@ excuses! {
     // What a recovery leaves undone, see `world::aftermath` and `world::errors`.
     NoSurvivor: "No member with a log is left, so the run ends without a recovery and a comparison.",
         [Faults 2, Restored 3, ShortMemory 2, Fleet 10, Errors 3];
+    RemovedMemberHasMore: "A removed member still runs, and has a newer log than the survivor. The recovery ignores it.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     RecoveryNeedsStops: "Each survivor refuses to continue alone, until the operator has stopped the others.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
     SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",

@@ -3,6 +3,7 @@
 use super::faults::PAUSE_MS;
 use super::{TICK_MS, World};
 use crate::bugs::Bug;
+use crate::excuses::Excuse;
 use crate::member::Member;
 use crate::network::STRAGGLER_MS;
 use quorate_core::proto::peer::Report;
@@ -50,6 +51,8 @@ impl World {
         });
 
         let Ok(survivors) = assessed else { return false };
+        let mut better =
+            self.better_survivors(member.id, &reports.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         for (id, _) in &reports {
             let other = self.members[(id - 1) as usize].replica.as_ref().expect("it has answered");
             let takes_part = other.participation() == Participation::Full;
@@ -59,27 +62,27 @@ impl World {
                 member.id
             );
             let has_more = takes_part && other.state().applied.index > survivors.last.index;
-            assert!(!has_more || self.may_have_forked, "member {id} has more, but {} recovers", member.id);
+            better.extend((has_more && !self.may_have_forked).then_some(*id));
         }
-        self.check_survivor(member.id, &reports.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+        for id in better {
+            assert!(self.is_removed(id), "member {id} is the better survivor than {}", self.members[at].id);
+            self.excuse(Excuse::RemovedMemberHasMore);
+        }
         true
     }
 
-    /// The survivor has the newest log among the members that answer, and the lowest id among equals.
-    fn check_survivor(&self, survivor: u64, answering: &[u64]) {
+    /// The members that answer, and have a newer log than the survivor, or the same one and a lower id.
+    fn better_survivors(&self, survivor: u64, answering: &[u64]) -> Vec<u64> {
         let replica = |id: u64| self.members[(id - 1) as usize].replica.as_ref().expect("the member runs");
         let rank = |id: u64| {
             let last = replica(id).log_entries().last().map_or(replica(id).state().applied, LogPosition::of);
             (last.term, last.index, Reverse(id))
         };
-        for &id in answering {
-            let is_out = replica(id).participation() != Participation::Full
-                || answering.iter().chain([&survivor]).any(|at| replica(*at).state().removed.contains(&id));
-            assert!(
-                is_out || rank(id) < rank(survivor),
-                "member {id} is the better survivor than {survivor}"
-            );
-        }
+        let is_out = |id: u64| {
+            replica(id).participation() != Participation::Full
+                || answering.iter().chain([&survivor]).any(|at| replica(*at).state().removed.contains(&id))
+        };
+        answering.iter().copied().filter(|id| !is_out(*id) && rank(*id) > rank(survivor)).collect()
     }
 
     /// Restarts a member, which first finishes its writes.
