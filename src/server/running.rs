@@ -233,16 +233,20 @@ impl Server {
         })
     }
 
-    /// Like [`Server::shutdown`], for a member that may not return. Afterwards, its data directory can be deleted.
+    /// Like [`Server::shutdown`], for a member that may not return. After `Ok`, its data directory can be deleted.
     ///
     /// In a cluster that [heals itself](super::config::Config::self_healing), a voter gives up its vote even if
     /// no standby is ready. The next machine that joins gets it. The leader takes the member off the list
-    /// as soon as it has stopped. It can join again with or without its data, so a replica can call this at
-    /// every exit. In other clusters, this call removes the member for good, like
-    /// [`Client::remove_member`](crate::Client::remove_member).
+    /// as soon as it has stopped. Until a member has the vote again, the cluster survives fewer failures, so
+    /// prefer `shutdown` for a restart with the same disk.
+    ///
+    /// A member with a discovery token, or with a list and a secret, can always start again. While self-healing
+    /// is off, it keeps its place and its vote. Any other member of a cluster without self-healing is removed for
+    /// good, as by [`Client::remove_member`](crate::Client::remove_member).
     ///
     /// # Errors
-    /// The member is the last voter, the cluster has no quorum without it, or an error had already stopped it.
+    /// [`LeaveError::StillMember`] if the member may have kept its place: for example, it is the last voter, the
+    /// cluster has no quorum, or self-healing is off. [`LeaveError::Stopped`] if an error had already stopped it.
     pub async fn leave(self) -> Result<(), LeaveError> {
         self.stop_for_good().await
     }
@@ -250,6 +254,12 @@ impl Server {
     fn stop_for_good(mut self) -> BoxFuture<'static, Result<(), LeaveError>> {
         Box::pin(async move {
             self.release_guards().await;
+            let may_return = self.config.can_join_by_itself();
+            if may_return && !self.heals() {
+                // A new member knows whether its cluster heals only when it has caught up.
+                _ = tokio::time::timeout(self.transfer_timeout * 3, self.ready()).await;
+            }
+
             let id = self.handle.status().id;
             // Self-healing never drops a standby that an operator has added.
             let is_manual =
@@ -258,6 +268,8 @@ impl Server {
                 Ok(())
             } else if self.heals() && !is_manual {
                 self.depart(Presence::Leaving).await.map_err(str::to_owned)
+            } else if may_return {
+                Err("self-healing is off for this member, or it has not caught up yet".to_owned())
             } else {
                 self.handle
                     .change_members(MemberChange::Remove { id })

@@ -88,3 +88,23 @@ async fn an_instance_that_must_not_be_a_standby_is_told_the_field_that_forbids_i
     let error = wait_for("a refusal", Server::start(config)).await.unwrap_err();
     assert!(error.to_string().contains("which `Config::standby = false` forbids"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_leaves_right_after_its_start_can_return_with_or_without_healing() {
+    for heals in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (_service, token) = new_token(dir.path(), 1).await;
+        let mut first = instance(dir.path(), "a", &token);
+        first.self_healing = Some(heals);
+        let founder = start(first).await;
+
+        let config = instance(dir.path(), "b", &token);
+        let new = wait_for("the start", Server::start(config.clone())).await.unwrap();
+        let left = wait_for("the departure", new.leave()).await;
+        assert!(matches!((&left, heals), (Ok(()), true) | (Err(LeaveError::StillMember(_)), _)), "{left:?}");
+
+        eventually("a write", async || founder.client().set("/key", "later").await).await;
+        let returned = start(config).await;
+        assert_eq!(eventually("a read", async || returned.client().get("/key").await).await.value, "later");
+    }
+}
