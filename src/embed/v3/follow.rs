@@ -71,6 +71,12 @@ impl Snapshot<KeyValue> {
     }
 }
 
+/// Numbers of keys, which one attempt to list passes on to the next.
+struct PageSizes {
+    first: usize,
+    max: usize,
+}
+
 struct Followed {
     client: Client,
     keys: Keys,
@@ -94,22 +100,33 @@ impl Followed {
         Ok(self.range(&self.keys.key, freshness).count_only().await?.revision.cast_unsigned())
     }
 
-    async fn read_pages(
-        &self,
-        first_page_keys: usize,
-        freshness: Freshness,
-    ) -> Result<Step<KeyValue>, Error> {
+    async fn read_pages(&self, sizes: &mut PageSizes, freshness: Freshness) -> Result<Step<KeyValue>, Error> {
         // The first call may open the connection.
         self.revision(freshness).await?;
         self.connection.store(self.client.connections(), Ordering::Relaxed);
 
-        let mut pages = self.range(self.keys.clone(), freshness).pages(first_page_keys);
+        let mut keys = sizes.first.min(sizes.max);
+        let mut pages = self.range(self.keys.clone(), freshness).pages(keys);
         let mut all = Step { changes: Vec::new(), position: 0 };
-        while let Some(page) = pages.next().await? {
-            let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-            pages.resize((page.kvs.len() * PAGE_BYTES / bytes.max(PAGE_BYTES / 16)).max(1));
-            all.changes.extend(page.kvs.into_iter().map(put));
-            all.position = page.revision.cast_unsigned();
+        loop {
+            match pages.next().await {
+                Ok(Some(page)) => {
+                    let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+                    keys = (page.kvs.len() * PAGE_BYTES / bytes.max(PAGE_BYTES / 16)).clamp(1, sizes.max);
+                    all.changes.extend(page.kvs.into_iter().map(put));
+                    all.position = page.revision.cast_unsigned();
+                }
+                Ok(None) => break,
+                // If large values follow small ones, the member or this client refuses the response.
+                Err(Error::Invalid(_)) if keys > 1 => keys /= 2,
+                // Such a page can also time out. That costs the connection, so the list begins again.
+                Err(error) if error.is_transient() && keys > FIRST_PAGE_KEYS => {
+                    sizes.max = FIRST_PAGE_KEYS.max(keys / 4);
+                    return Err(Error::EventsLost(error.to_string()));
+                }
+                Err(error) => return Err(error),
+            }
+            pages.resize(keys);
         }
         self.check_connection()?;
         Ok(all)
@@ -129,11 +146,11 @@ impl Source for Followed {
     type Item = KeyValue;
 
     async fn list(&self, freshness: Freshness) -> Result<Step<KeyValue>, Error> {
-        let mut first_page_keys = FIRST_PAGE_KEYS;
+        let mut sizes = PageSizes { first: FIRST_PAGE_KEYS, max: usize::MAX };
         loop {
-            match self.read_pages(first_page_keys, freshness).await {
+            match self.read_pages(&mut sizes, freshness).await {
                 // A compaction has come between two pages. If that goes on, one page gets all keys.
-                Err(Error::Compacted) => first_page_keys = first_page_keys.saturating_mul(4),
+                Err(Error::Compacted) => sizes.first = sizes.first.saturating_mul(4),
                 Err(Error::EventsLost(_)) => sleep(RETRY).await,
                 listed => return listed,
             }

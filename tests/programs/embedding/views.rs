@@ -4,6 +4,7 @@ use super::{config, start, until, with_default_timeout};
 use crate::client::patient;
 use crate::support::cluster::configs;
 use crate::support::http::Request;
+use crate::support::process::Process;
 use crate::support::single::{Product, Single};
 use crate::support::wait::{eventually, wait_for, wait_until};
 use futures_util::FutureExt as _;
@@ -89,4 +90,34 @@ async fn a_view_can_start_stale_after_a_restart_without_a_quorum() {
         until(v2, |view| !view.is_stale() && view.current().len() == 2).await;
         until(v3, |view| !view.is_stale() && view.current().len() == 2).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn views_and_mirrors_read_large_values_that_follow_small_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut small = config(dir.path()).memory_bytes(64 << 20);
+    small.quota_backend_bytes = 16 << 20;
+    let server = start(small).await;
+    let v3 = server.client().v3();
+    for at in 0..28 {
+        v3.put(format!("/s/{at:02}"), "v".repeat(if at < 16 { 100 } else { 400_000 })).await.unwrap();
+    }
+    let refusal = v3.range(Keys::prefix("/s/")).await.map(drop).unwrap_err();
+    assert!(refusal.to_string().contains("the response is larger"), "{refusal}");
+
+    for client in [server.client(), patient().build(server.client_urls()).unwrap()] {
+        assert_eq!(client.v3().follow(Keys::prefix("/s/")).await.unwrap().current().len(), 28);
+        assert_eq!(client.follow("/s").await.unwrap().current().len(), 28);
+    }
+
+    let copy = start(config(&dir.path().join("copy"))).await;
+    let [from, to] = [&server, &copy].map(|server| server.client_urls()[0].to_string());
+    let command = [env!("CARGO_BIN_EXE_quorate"), "ctl", "--endpoints", &from, "make-mirror", &to];
+    let mut mirror = Process::new(command.map(str::to_owned).into(), dir.path().join("log"));
+    mirror.start().unwrap();
+    eventually("all copies", async || {
+        assert!(mirror.is_running(), "{}", mirror.log_tail());
+        copy.client().v3().range(Keys::prefix("/s/")).count_only().await.unwrap().count == 28
+    })
+    .await;
 }

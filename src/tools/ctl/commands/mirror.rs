@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Keys in one response of the first copy, as in etcd's tool.
+/// Upper bound of the keys in one response of the first copy, as in etcd's tool.
 const PAGE_KEYS: i64 = 1000;
 const TXN_OPS: usize = 128;
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -125,7 +125,15 @@ impl Mirror {
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
         let mut request = pb::RangeRequest { key, range_end, limit: PAGE_KEYS, ..Default::default() };
         loop {
-            let page: pb::RangeResponse = self.source.call(patient(RANGE), &request).await?.decode()?;
+            let page: pb::RangeResponse = match self.source.call(patient(RANGE), &request).await {
+                // The member, gRPC and `--max-recv-bytes` each limit a response, with different texts.
+                Err(error) if error.text.contains(" large") && request.limit > 1 => {
+                    request.limit /= 2;
+                    continue;
+                }
+                reply => reply?.decode()?,
+            };
+            request.limit = PAGE_KEYS.min(request.limit * 2);
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;
             }
