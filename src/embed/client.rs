@@ -100,6 +100,15 @@ impl Client {
         self.v3.clone()
     }
 
+    /// Whether this is the client of an embedded member that has stopped for good.
+    ///
+    /// All its requests then fail with [`Error::Unavailable`], so a retry loop must end. After a restart or a
+    /// [recovery](Server::recover), get a new client from [`Server::client`].
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        matches!(&self.connection, Connection::Member(member) if member.handle.end().is_some())
+    }
+
     /// The embedded member, if this is its client.
     pub(super) fn local(&self) -> Option<Local> {
         match &self.connection {

@@ -74,6 +74,9 @@ impl Error {
     /// Whether the cause is temporary, so that the request may succeed later.
     ///
     /// This includes [`Error::MaybeApplied`]. After that error, repeat only a write that may be applied twice.
+    ///
+    /// If an embedded member has stopped, only a new client can succeed. So a retry loop must also check
+    /// [`Client::is_stopped`](crate::Client::is_stopped).
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::NoQuorum(_) | Self::MaybeApplied(_) | Self::Unavailable(_))

@@ -71,6 +71,12 @@ impl Client {
         Self(Transport::Grpc(v3_client::Client::sharing(v2.shared_endpoints(), settings), v2))
     }
 
+    /// Whether its embedded member has stopped for good; see [`crate::Client::is_stopped`].
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        matches!(&self.0, Transport::Member(embedded) if embedded.member.handle.end().is_some())
+    }
+
     pub(super) fn is_embedded(&self) -> bool {
         matches!(self.0, Transport::Member(..))
     }

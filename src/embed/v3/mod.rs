@@ -35,7 +35,7 @@
 //!
 //! | to | see |
 //! | --- | --- |
-//! | read | [`Client::get`], [`Client::range`], [`Range::pages`](request::Range::pages) |
+//! | read | [`Client::get`], [`Client::range`], [`Range::pages`](request::Range::pages), [`Range::sort`](request::Range::sort) |
 //! | write | [`Client::put`], [`Client::delete`], [`Client::txn`] |
 //! | let keys end with their program | [`Client::grant`], [`Client::keep_alive`] |
 //! | register a service, and find others | [`Client::register`], [`Client::follow`] |
@@ -65,6 +65,7 @@ pub use bytes::Bytes;
 pub use client::Client;
 pub use keys::Keys;
 pub use lock::Lock;
+pub use requests::{SortOrder, SortTarget};
 pub use txn::{Compare, Is, Op};
 pub use types::{
     DeleteResult, Event, EventKind, KeyValue, Lease, LeaseId, OpResult, PutResult, RangeResult, TxnResult,

@@ -9,12 +9,11 @@
 use super::client::Client;
 use super::keys::Keys;
 use super::lease::RETRY;
-use super::requests::Range;
+use super::requests::{Range, SortOrder, SortTarget};
 use super::txn::{Compare, Is};
 use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
 use crate::embed::error::Error;
 use crate::net::backoff::Backoff;
-use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::store::is_clean_path;
 use bytes::Bytes;
 use std::convert::Infallible;
@@ -77,10 +76,7 @@ impl Queue {
     }
 
     fn first_by_age(&self, order: SortOrder) -> Range {
-        let mut range = self.client.range(Keys::prefix(&self.prefix)).limit(1);
-        range.request.sort_target = SortTarget::Create.into();
-        range.request.sort_order = order.into();
-        range
+        self.client.range(Keys::prefix(&self.prefix)).sort(SortTarget::CreateRevision, order).limit(1)
     }
 
     /// Enters the queue, and waits until no older key is left.

@@ -42,6 +42,31 @@ impl Client {
     }
 }
 
+/// The field of a [`KeyValue`] by which [`Range::sort`] orders the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SortTarget {
+    /// The bytes of the key.
+    Key,
+    /// The number of writes since the key was created.
+    Version,
+    /// The revision that created the key.
+    CreateRevision,
+    /// The revision of the key's last write.
+    ModRevision,
+    /// The bytes of the value.
+    Value,
+}
+
+/// The direction of [`Range::sort`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SortOrder {
+    /// The lowest or oldest comes first.
+    Ascend,
+    /// The highest or newest comes first.
+    Descend,
+}
+
 /// A request that reads keys. Created by [`Client::range`].
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
@@ -54,6 +79,36 @@ impl Range {
     /// Returns at most this many keys. 0 means no limit.
     pub fn limit(mut self, keys: usize) -> Self {
         self.request.limit = keys.try_into().unwrap_or(0);
+        self
+    }
+
+    /// Sorts the keys before the [`limit`](Self::limit) applies. For that, the member visits the whole range.
+    ///
+    /// ```
+    /// use quorate::v3::{Keys, SortOrder, SortTarget};
+    ///
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let jobs = v3.range(Keys::prefix("/jobs/")).sort(SortTarget::CreateRevision, SortOrder::Ascend);
+    /// let oldest = jobs.limit(1).await?.kvs.pop();
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "with_sort")]
+    pub fn sort(mut self, target: SortTarget, order: SortOrder) -> Self {
+        use pb::range_request::{SortOrder as Order, SortTarget as Target};
+        self.request.set_sort_target(match target {
+            SortTarget::Key => Target::Key,
+            SortTarget::Version => Target::Version,
+            SortTarget::CreateRevision => Target::Create,
+            SortTarget::ModRevision => Target::Mod,
+            SortTarget::Value => Target::Value,
+        });
+        self.request.set_sort_order(match (target, order) {
+            // The keys are stored in this order.
+            (SortTarget::Key, SortOrder::Ascend) => Order::None,
+            (_, SortOrder::Ascend) => Order::Ascend,
+            (_, SortOrder::Descend) => Order::Descend,
+        });
         self
     }
 
@@ -84,7 +139,8 @@ impl Range {
     }
 
     /// Reads the range in pages of this many keys, instead of a [`limit`](Self::limit). All pages have the
-    /// revision of the first, so writes in between do not show.
+    /// revision of the first, so writes in between do not show. Each page continues after the last key, so
+    /// any [order](Self::sort) but ascending keys fails with [`Error::Invalid`].
     ///
     /// ```
     /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
@@ -122,6 +178,9 @@ impl Pages {
     /// pages. After an error, another call asks for the same page.
     pub async fn next(&mut self) -> Result<Option<RangeResult>, Error> {
         let Some(rest) = &mut self.rest else { return Ok(None) };
+        if rest.request.sort_order() != pb::range_request::SortOrder::None {
+            return Err(Error::Invalid("a sorted range cannot be read in pages".to_owned()));
+        }
         let page = rest.clone().await?;
         match page.kvs.last().filter(|_| page.more) {
             Some(last) => {

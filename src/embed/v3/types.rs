@@ -40,7 +40,7 @@ pub struct Lease {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RangeResult {
-    /// The keys, in the order of their bytes.
+    /// The keys, in the order of their bytes unless the range was [sorted](super::request::Range::sort).
     pub kvs: Vec<KeyValue>,
     /// The number of keys in the range, including those beyond the limit.
     pub count: u64,

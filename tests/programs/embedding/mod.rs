@@ -7,6 +7,7 @@ mod healing;
 mod lifecycle;
 mod outages;
 mod recovery;
+mod sorting;
 mod stuck;
 mod views;
 

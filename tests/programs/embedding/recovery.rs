@@ -28,7 +28,10 @@ async fn the_survivor_continues_alone_and_a_lost_member_joins_it_at_its_next_sta
     first.and(second).unwrap();
     let plan = eventually("a plan", async || survivor.plan_recovery().await).await;
     assert_eq!(plan.missing().len(), 2, "{plan}");
+    let earlier = survivor.client();
+    assert!(!earlier.is_stopped() && !earlier.v3().is_stopped(), "a lost quorum is no stop");
     wait_for("the recovery", survivor.recover(&plan)).await.unwrap();
+    assert!(earlier.is_stopped() && earlier.v3().is_stopped() && !survivor.client().is_stopped());
     wait_for("readiness", survivor.ready()).await.unwrap();
     survivor.client().set("/later", "written").await.unwrap();
     assert!(matches!(wait_for("a refusal", survivor.recover(&plan)).await, Err(RecoverError::Refused(_))));
@@ -38,6 +41,7 @@ async fn the_survivor_continues_alone_and_a_lost_member_joins_it_at_its_next_sta
         wait_for("the end of the member", old.ended()).await.unwrap_err().cause(),
         StopCause::Superseded
     );
+    assert!(old.client().is_stopped());
     wait_for("the shutdown", old.shutdown()).await.unwrap_err();
     let joined = start(b).await;
     assert_eq!(joined.client().get("/key").await.unwrap().value, "kept");
