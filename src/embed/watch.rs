@@ -4,16 +4,17 @@ use super::client::{Client, Connection};
 use super::error::Error;
 use super::types::Event;
 use super::{local, remote};
+use crate::net::watch_position::{gone_back, implied_by_start};
 use crate::system::boot_time::BootTime;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{BoxStream, Stream, StreamExt as _};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long [`Client::next_change`] waits after an error, so that its caller does not spin.
+/// The pause after an error, so that a retry loop does not spin.
 const PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
@@ -58,7 +59,8 @@ impl WatchRequest {
     }
 
     /// Begins with the first event after this index, such as [`Listing::index`](crate::Listing::index).
-    /// Fails with [`Error::EventsLost`] if the cluster no longer has these events.
+    /// Fails with [`Error::EventsLost`] if the cluster no longer has these events. It also does so if the
+    /// index is more than 100,000 ahead of the cluster, which has then gone back.
     pub fn after(mut self, index: u64) -> Self {
         self.after = Some(index);
         self
@@ -71,10 +73,31 @@ impl WatchRequest {
             None => self.client.current_index(&self.key).await?,
         };
         let events = match self.client.connection() {
-            Connection::Member(member) => local::watch(member, &self.key, self.recursive, after)?,
+            Connection::Member(member) => {
+                let events = local::watch(member, &self.key, self.recursive, after)?;
+                if member.handle.summary().index < implied_by_start(after) {
+                    let checked = async move { self.check_start(after).await.map(|()| events) };
+                    stream::once(checked).try_flatten().boxed()
+                } else {
+                    events
+                }
+            }
             Connection::Http(client) => remote::watch(client, &self.key, self.recursive, after),
         };
         Ok(Watch { events })
+    }
+
+    /// Waits for a quorum, and fails if the whole cluster is far behind the start of the watch.
+    async fn check_start(&self, after: u64) -> Result<(), Error> {
+        loop {
+            match self.client.current_index(&self.key).await {
+                Ok(index) if index < implied_by_start(after) => {
+                    return Err(Error::EventsLost(gone_back("index", after, index)));
+                }
+                Err(error) if error.is_transient() && !self.client.is_stopped() => sleep(PAUSE).await,
+                read => return read.map(drop),
+            }
+        }
     }
 }
 
@@ -89,8 +112,8 @@ impl IntoFuture for WatchRequest {
 
 /// A stream of all changes of a key and the keys below it, in order. Dropping it ends the watch.
 ///
-/// It continues when a member fails. It ends after an error, for example [`Error::EventsLost`]. The
-/// program then reads the keys again and starts a new watch.
+/// It continues when a member fails. It ends after an error, for example [`Error::EventsLost`] if the
+/// cluster's index has gone back. The program then reads the keys again and starts a new watch.
 ///
 /// Changes that only renew the time to live, such as those of [`Client::keep_alive`], are not events.
 pub struct Watch {

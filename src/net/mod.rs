@@ -7,3 +7,4 @@ pub(crate) mod target_member;
 pub(crate) mod tcp;
 pub(crate) mod unix_socket;
 pub(crate) mod url;
+pub(crate) mod watch_position;

@@ -11,10 +11,12 @@
 
 use super::builder::Client;
 use super::encode;
-use super::error::Error;
+use super::error::{ApiError, Error};
 use super::http::{HttpResponse, Request};
 use super::transport::{PROBE_INTERVAL, parse_endpoint, read_body};
-use super::types::{Response, WatchOptions};
+use super::types::{GetOptions, Response, WatchOptions};
+use crate::net::watch_position::{gone_back, implied_by_start};
+use crate::store::ErrorCode;
 use futures_util::Stream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,7 +59,8 @@ impl Client {
         recursive: bool,
         wait_index: u64,
     ) -> impl Stream<Item = Result<Response, Error>> + Send + use<> {
-        let watcher = self.watcher_from(key, recursive, wait_index);
+        let seen = Some(implied_by_start(wait_index.saturating_sub(1)));
+        let watcher = Watcher { seen, ..self.watcher_from(key, recursive, wait_index) };
         futures_util::stream::unfold(Some(watcher), |watcher| async {
             let mut watcher = watcher?;
             match watcher.next().await {
@@ -93,7 +96,8 @@ impl Watcher {
     /// continues without missing or repeating an event.
     ///
     /// # Errors
-    /// [`Error::Api`] with code 401 if the next event is no longer in the server's history;
+    /// [`Error::Api`] with code 401 if the next event is no longer in the server's history, or if the
+    /// cluster's index has gone back;
     /// [`Error::Cluster`] if no endpoint can be reached. `next` may be called again after an error.
     pub async fn next(&mut self) -> Result<Response, Error> {
         loop {
@@ -117,6 +121,24 @@ impl Watcher {
         self.seen
     }
 
+    /// Reads the cluster's index with a quorum.
+    pub(crate) async fn current_index(&self) -> Result<u64, Error> {
+        let missing = [ErrorCode::KeyNotFound, ErrorCode::NotDir].map(ErrorCode::number);
+        match self.client.get(&self.key, &GetOptions { quorum: Some(true), ..GetOptions::default() }).await {
+            Err(Error::Api(error)) if missing.contains(&error.code) => Ok(error.index),
+            found => Ok(found?.etcd_index),
+        }
+    }
+
+    /// Fails if the cluster is back at an index before the one that this watch has `reached`.
+    fn check_index(&self, index: u64, reached: u64) -> Result<(), Error> {
+        if index >= reached {
+            return Ok(());
+        }
+        let (code, cause) = (ErrorCode::EventIndexCleared, gone_back("index", self.wait_index - 1, index));
+        Err(Error::Api(ApiError { code: code.number(), message: code.message().to_owned(), cause, index }))
+    }
+
     /// Sends one long poll. Returns `None` if it has ended without an event, or if its member is silent.
     async fn poll(&mut self) -> Result<Option<Response>, Error> {
         let request = Request { body_timeout: Some(Duration::ZERO), ..self.request() };
@@ -125,6 +147,12 @@ impl Watcher {
         if let (true, Ok(index)) =
             (response.status.is_success(), response.header("x-etcd-index").parse::<u64>())
         {
+            let reached = self.seen.unwrap_or(0).min(self.wait_index.saturating_sub(1));
+            if index < reached {
+                // Without a quorum, the next poll checks again.
+                let Ok(current) = self.current_index().await else { return Ok(None) };
+                self.check_index(current, reached)?;
+            }
             self.seen = self.seen.max(Some(index));
             if self.wait_index == 0 {
                 self.wait_index = index.saturating_add(1);
@@ -183,7 +211,9 @@ impl Watcher {
         }
         let Timeout { index } =
             serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())?;
-        self.wait_index = self.wait_index.max(index.saturating_add(1));
+        if index >= self.wait_index {
+            (self.wait_index, self.seen) = (index.saturating_add(1), self.seen.max(Some(index)));
+        }
         Some(index)
     }
 

@@ -10,6 +10,7 @@ use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
+use crate::net::watch_position::{gone_back, implied_by_start};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v3_client::{Call, Kind, Messages, decode};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
@@ -55,7 +56,8 @@ pub struct WatchRequest {
 impl WatchRequest {
     /// Begins with the first event after this revision, such as
     /// [`RangeResult::revision`](super::RangeResult::revision). If that part of the history was compacted, the
-    /// watch returns [`Error::EventsLost`].
+    /// watch returns [`Error::EventsLost`]. It also does so if the revision is more than 100,000 ahead of the
+    /// cluster, which has then gone back.
     pub fn after(mut self, revision: i64) -> Self {
         self.after = Some(revision.max(0));
         self
@@ -67,19 +69,24 @@ impl WatchRequest {
         self
     }
 
+    /// Reads with a quorum, because the member that serves the watch may be behind.
+    async fn current_revision(&self) -> Result<i64, Error> {
+        Ok(self.client.range(&self.keys.key).count_only().await?.revision)
+    }
+
     async fn send(self) -> Result<Watch, Error> {
         let revision = match self.after {
             Some(revision) => revision,
-            // The member that serves the watch may be behind.
-            None => self.client.range(&self.keys.key).count_only().await?.revision,
+            None => self.current_revision().await?,
         };
+        let seen = self.after.map_or(revision, |after| implied_by_start(after.cast_unsigned()).cast_signed());
         let responses = match self.start(revision).await {
             Ok(responses) => responses,
             // Members refuse watches during an election. The watch tries again when it is read.
             Err(Error::NoQuorum(_)) if !self.client.is_embedded() => stream::empty().boxed(),
             Err(error) => return Err(error),
         };
-        let source = Source { request: self, responses, revision };
+        let source = Source { request: self, responses, revision, seen };
         let batches = stream::try_unfold(source, |mut source| async move {
             let events = source.next().await?;
             Ok(Some(((events, source.revision), source)))
@@ -112,6 +119,8 @@ struct Source {
     responses: Messages,
     /// All events up to this revision were returned.
     revision: i64,
+    /// The cluster has had this revision. It is below `revision` only if the watch begins in the future.
+    seen: i64,
 }
 
 impl Source {
@@ -128,12 +137,17 @@ impl Source {
                     )));
                 }
                 // The header of this response says nothing about the events that were sent.
-                Some(Ok(response)) if response.created => {}
+                Some(Ok(response)) if response.created => {
+                    self.check_member(types::revision(response.header)).await?
+                }
                 Some(Ok(response)) if !response.canceled => {
                     events.extend(response.events.into_iter().map(Event::new));
                     if !response.fragment {
                         let last = events.last().map(|event| event.kv.mod_revision);
-                        self.revision = self.revision.max(last.unwrap_or(types::revision(response.header)));
+                        let reached = last.unwrap_or(types::revision(response.header));
+                        if reached > self.revision {
+                            (self.revision, self.seen) = (reached, reached);
+                        }
                         return Ok(events);
                     }
                 }
@@ -150,6 +164,26 @@ impl Source {
                     events.clear();
                     self.start_again().await?;
                 }
+            }
+        }
+    }
+
+    /// Fails if the member of a new call is at this revision because the cluster has gone back.
+    async fn check_member(&mut self, revision: i64) -> Result<(), Error> {
+        self.seen = self.seen.max(revision.min(self.revision));
+        if revision >= self.seen {
+            return Ok(());
+        }
+        match self.request.current_revision().await {
+            Ok(current) if current < self.seen => {
+                Err(Error::EventsLost(gone_back("revision", self.revision, current)))
+            }
+            Ok(_) => Ok(()),
+            Err(_) => {
+                // This ends the call, and the next one checks again.
+                self.responses = stream::empty().boxed();
+                tokio::time::sleep(PAUSE_MAX).await;
+                Ok(())
             }
         }
     }
@@ -175,7 +209,8 @@ impl Source {
 /// It ends after an error. After [`Error::EventsLost`], the program reads the keys again and starts a new
 /// watch. The watch of an embedded member ends with [`Error::Unavailable`] when the member stops.
 ///
-/// A watch cannot tell if the cluster was replaced by an empty one meanwhile. A [view](Client::follow) can.
+/// The watch also ends with [`Error::EventsLost`] if the cluster's revision has gone back. It cannot tell if
+/// another cluster has reached the same revision meanwhile. A [view](Client::follow) can.
 pub struct Watch {
     /// Events, and the revision up to which they are complete.
     pub(super) batches: BoxStream<'static, Result<(Vec<Event>, i64), Error>>,

@@ -10,6 +10,7 @@ mod recovery;
 mod sorting;
 mod stuck;
 mod views;
+mod watches;
 
 use crate::client::{LONG, use_default_election_timeout};
 use crate::support::process::LONG_ELECTION_TIMEOUT;

@@ -110,11 +110,12 @@ fn destination_settings(line: &Line) -> Result<Settings> {
 impl Mirror {
     /// Only returns with an error.
     async fn copy(&self, from: i64) -> Result {
-        let start_revision = if from > 1 { from } else { self.copy_keys().await? + 1 };
+        let copied = if from > 1 { 0 } else { self.copy_keys().await? };
+        let start_revision = from.max(copied + 1);
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
         let request = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let apply = async |_: &Reply, response: &pb::WatchResponse| self.copy_changes(&response.events).await;
-        Err(match watch::follow(&self.source, request, None, apply).await? {
+        Err(match watch::follow(&self.source, request, copied, None, apply).await? {
             Ended::Refused(error) => error,
             Ended::Compacted(..) => Error::new(FAILED, watch::COMPACTED),
         })

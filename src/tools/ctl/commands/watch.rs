@@ -1,6 +1,7 @@
 //! `watch`: prints changes, and can run a program for each.
 
 use super::keys;
+use crate::net::watch_position::gone_back;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
 use crate::tools::cli::failure::{print_stderr, warn_of_ignored};
@@ -9,7 +10,7 @@ use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context, MANY};
 use crate::tools::ctl::error::{BAD_CONNECTION, BAD_INPUT, Error, FAILED, INTERRUPTED, Result};
 use crate::tools::ctl::line::Line;
-use crate::tools::ctl::methods::{Reply, WATCH};
+use crate::tools::ctl::methods::{RANGE, Reply, WATCH};
 use crate::tools::ctl::printer::{Format, Printer};
 use crate::tools::ctl::{go, json};
 use crate::v3_client::{Call, PAUSE};
@@ -96,7 +97,7 @@ async fn interact(context: &Context<'_>, cluster: &Cluster) -> Result {
     }
 }
 
-/// Why a member has ended a watch.
+/// Why a watch has ended.
 pub(super) enum Ended {
     Refused(Error),
     /// With the response that says so.
@@ -106,9 +107,12 @@ pub(super) enum Ended {
 /// Passes on the responses with events or progress. Continues without a gap at any member, until one ends
 /// the watch. Each change of `progress` asks for the revision. Without it, this function asks at intervals
 /// and keeps the answers to itself, so that a quiet watch does not resume before the history.
+///
+/// The cluster is known to have had the revision `seen`, which can be 0. The watch ends if the cluster goes back.
 pub(super) async fn follow(
     cluster: &Cluster,
     mut request: pb::WatchCreateRequest,
+    mut seen: i64,
     progress: Option<watch::Receiver<()>>,
     mut receive: impl AsyncFnMut(&Reply, &pb::WatchResponse) -> Result,
 ) -> Result<Ended> {
@@ -140,7 +144,10 @@ pub(super) async fn follow(
                 (response.header.unwrap_or_default().revision, &mut request.start_revision);
             if !response.created {
                 let last = response.events.last().and_then(|event| event.kv.as_ref());
-                *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
+                let reached = last.map_or(revision, |pair| pair.mod_revision);
+                if reached >= *next {
+                    (*next, seen) = (reached.saturating_add(1), reached);
+                }
                 // A member also reports the progress of a watch before it ends its stream.
                 let was_requested = if response.watch_id == WHOLE_STREAM {
                     progress.is_some()
@@ -150,12 +157,28 @@ pub(super) async fn follow(
                 if was_requested || !response.events.is_empty() {
                     receive(&reply, &response).await?;
                 }
-            } else if *next == 0 {
-                *next = revision.saturating_add(1);
+            } else if revision >= seen {
+                if *next == 0 {
+                    *next = revision.saturating_add(1);
+                }
+                seen = revision.min(next.saturating_sub(1));
+            } else {
+                let Ok(current) = current_revision(cluster, &request.key).await else { break };
+                if current < seen {
+                    return Ok(Ended::Refused(Error::new(FAILED, gone_back("revision", seen, current))));
+                }
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Reads with a quorum. The user of a watch may read its first key.
+async fn current_revision(cluster: &Cluster, key: &Bytes) -> Result<i64> {
+    let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key.clone() };
+    let found =
+        cluster.call(RANGE, &pb::RangeRequest { key, count_only: true, ..Default::default() }).await?;
+    Ok(found.decode::<pb::RangeResponse>()?.header.unwrap_or_default().revision)
 }
 
 /// Returns when a key is deleted after the revision `seen`. Waits forever if the watch fails.
@@ -173,7 +196,7 @@ pub(super) async fn deletion(cluster: &Cluster, key: Bytes, seen: i64) {
     };
     tokio::select! {
         () = deleted.notified() => {}
-        _ = Box::pin(follow(cluster, request, None, receive)) => std::future::pending().await,
+        _ = Box::pin(follow(cluster, request, seen, None, receive)) => std::future::pending().await,
     }
 }
 
@@ -214,7 +237,7 @@ impl Watch {
     async fn follow(mut self, cluster: &Cluster, progress: Option<watch::Receiver<()>>) -> Result {
         let request = self.request.clone();
         let receive = async |reply: &Reply, response: &pb::WatchResponse| self.receive(reply, response).await;
-        match follow(cluster, request, progress, receive).await? {
+        match follow(cluster, request, 0, progress, receive).await? {
             Ended::Refused(error) => {
                 print_stderr(format_args!("watch was canceled ({})", error.text));
                 Ok(())

@@ -1,25 +1,22 @@
 //! The events of a watch that outlasts outages.
 
-use crate::store::ErrorCode;
 use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_stderr};
-use crate::v2_client::{Client, Error, GetOptions, Response, WatchOptions, Watcher};
+use crate::v2_client::{Client, Error, Response, WatchOptions, Watcher};
 use std::time::Duration;
 
 /// Time between two attempts to reach the cluster.
 const RETRY: Duration = Duration::from_millis(500);
 
-pub(super) struct Events<'a> {
-    client: Client,
-    key: &'a str,
+pub(super) struct Events {
     watcher: Watcher,
     /// Whether the watch waits for the end of an outage, instead of failing.
     is_lasting: bool,
     is_interrupted: bool,
 }
 
-impl<'a> Events<'a> {
-    pub(super) fn new(client: Client, key: &'a str, options: &WatchOptions, is_lasting: bool) -> Self {
-        Self { watcher: client.watcher(key, options), client, key, is_lasting, is_interrupted: false }
+impl Events {
+    pub(super) fn new(client: &Client, key: &str, options: &WatchOptions, is_lasting: bool) -> Self {
+        Self { watcher: client.watcher(key, options), is_lasting, is_interrupted: false }
     }
 
     /// Waits for the next event. Fails if no member has ever accepted the watch, because the endpoints may
@@ -51,13 +48,10 @@ impl<'a> Events<'a> {
 
     /// Waits until the cluster has a quorum. Returns its index.
     async fn wait_for_cluster(&self) -> Result<u64, Failure> {
-        let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
-        let missing = [ErrorCode::KeyNotFound, ErrorCode::NotDir].map(ErrorCode::number);
         loop {
             tokio::time::sleep(RETRY).await;
-            match self.client.get(self.key, &options).await {
-                Ok(found) => return Ok(found.etcd_index),
-                Err(Error::Api(error)) if missing.contains(&error.code) => return Ok(error.index),
+            match self.watcher.current_index().await {
+                Ok(index) => return Ok(index),
                 Err(Error::Cluster(_) | Error::Timeout) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -31,7 +31,7 @@ pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let (key, command) = split(&context.command)
         .ok_or_else(|| Failure::error(BAD_ARGS, "key and command to exec required"))?;
-    let events = Events::new(context.client().await?, key, &watch_options(context), true);
+    let events = Events::new(&context.client().await?, key, &watch_options(context), true);
     let mut running = JoinSet::new();
     let (stop, stopped) = watch::channel(());
     let outcome = tokio::select! {
@@ -56,7 +56,7 @@ fn split(parsed: &Parsed) -> Option<(&str, &[String])> {
 }
 
 async fn follow(
-    mut events: Events<'_>,
+    mut events: Events,
     command: &[String],
     running: &mut JoinSet<()>,
     stopped: &watch::Receiver<()>,

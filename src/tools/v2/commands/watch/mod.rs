@@ -26,7 +26,7 @@ pub(super) const COMMAND: Command =
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let options = watch_options(context);
     let events =
-        Events::new(context.client().await?, context.key()?, &options, context.command.bool("forever"));
+        Events::new(&context.client().await?, context.key()?, &options, context.command.bool("forever"));
     tokio::select! {
         outcome = follow(context, events, options.recursive) => outcome,
         _ = tokio::signal::ctrl_c() => Ok(()),
@@ -40,7 +40,7 @@ fn watch_options(context: &Context<'_>) -> WatchOptions {
     }
 }
 
-async fn follow(context: &Context<'_>, mut events: Events<'_>, recursive: bool) -> Result<(), Failure> {
+async fn follow(context: &Context<'_>, mut events: Events, recursive: bool) -> Result<(), Failure> {
     loop {
         let event = events.next().await?;
         if event.node.dir {
