@@ -51,8 +51,8 @@ impl Remedy {
             Self::LocalBackup => text!(
                 "Without a quorum, `quorate backup --local` saves the state of this member, in which the last writes \
                  may be missing. To recover the cluster, see ",
-                ["-force-new-cluster", "`Config::force_new_cluster`"],
-                " in repair.md"
+                ["`quorate recover` in repair.md", "`Server::recover`"],
+                ""
             ),
             Self::Rejoin => text!(
                 "with healthy peers, remove this member from the cluster, delete its data directory and add it again; \

@@ -1,5 +1,6 @@
 //! `quorate recover`: orders the daemon of a data directory to continue without the other members.
 
+use super::cli::failure::print_stderr;
 use super::tool::{Failure, Tool, confirm, print};
 use crate::server::orders::{Answer, Mailbox, Order};
 use crate::storage;
@@ -82,7 +83,7 @@ impl Args {
     async fn ask(&self, mailbox: &Mailbox, ticket: Option<u64>) -> Result<Answer, Failure> {
         let order = Order { number: rand::random(), ticket, small_revisions: self.small_revisions };
         mailbox.order.write(&order)?;
-        let began = Instant::now();
+        let (began, mut has_warned) = (Instant::now(), false);
         loop {
             sleep(POLL_INTERVAL).await;
             match mailbox.answer_to(order)? {
@@ -101,6 +102,9 @@ impl Args {
                 }
                 Some(Answer::Failed(reason)) => return Err(reason.into()),
                 Some(answer) => return Ok(answer),
+            }
+            if began.elapsed() > TAKE_TIMEOUT && !std::mem::replace(&mut has_warned, true) {
+                print_stderr("Still waiting for the member. If its daemon has stopped, start it again.");
             }
         }
     }

@@ -200,10 +200,7 @@ async fn a_backup_needs_a_quorum_unless_it_is_local() {
     let file = dir.path().join("backup.gz").to_str().unwrap().to_owned();
     let url = cluster.members[0].config.advertise_client_urls[0].to_string();
     let error = quorate(&["backup", "--endpoints", &url, "--out", &file]).await.unwrap_err();
-    assert!(
-        ["no leader", "--local", "-force-new-cluster"].iter().all(|text| error.contains(text)),
-        "{error}"
-    );
+    assert!(["no leader", "--local", "quorate recover"].iter().all(|text| error.contains(text)), "{error}");
     assert!(!Path::new(&file).exists());
     quorate(&["backup", "--endpoints", &url, "--out", &file, "--local"]).await.unwrap();
     assert!(quorate(&["check", &file, "--json"]).await.unwrap().contains("\"/k\""));

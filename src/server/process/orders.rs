@@ -56,6 +56,7 @@ impl Mailbox {
 
     /// Answers orders until one confirms a plan that still holds, and returns that one.
     pub(super) async fn await_confirmation(&self, server: &Server) -> Order {
+        self.fail_interrupted_order().await;
         let mut offer: Option<(u64, RecoveryPlan)> = None;
         loop {
             sleep(POLL_INTERVAL).await;
@@ -80,9 +81,22 @@ impl Mailbox {
         }
     }
 
+    /// Ends the wait of a command whose order this daemon had taken before it restarted.
+    async fn fail_interrupted_order(&self) {
+        if let Some(Ok(Some((number, Answer::Taken)))) = self.on_thread(|mailbox| mailbox.answer.read()).await
+        {
+            let reason =
+                "the member has restarted meanwhile: begin again, unless `quorate status` shows a leader";
+            self.write_answer(number, Answer::Failed(reason.to_owned())).await;
+        }
+    }
+
     pub(super) async fn reply(&self, order: Order, answer: Answer) {
-        if let Some(Err(error)) =
-            self.on_thread(move |mailbox| mailbox.answer.write(&(order.number, answer))).await
+        self.write_answer(order.number, answer).await;
+    }
+
+    async fn write_answer(&self, number: u64, answer: Answer) {
+        if let Some(Err(error)) = self.on_thread(move |mailbox| mailbox.answer.write(&(number, answer))).await
         {
             tracing::error!(%error, "cannot answer `quorate recover`");
         }
