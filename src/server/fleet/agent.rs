@@ -4,7 +4,7 @@ use super::client::JoinClient;
 use super::proof::ProofKey;
 use super::shared_route::SharedRoute;
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember};
-use crate::fleet::{Action, Event, JoinRequest, Machine, NoAnswer, OwnState, Refusal, Settings};
+use crate::fleet::{Action, Event, JoinRequest, Machine, NoAnswer, OwnState, Refusal, Settings, Verdict};
 use crate::member::handle::Handle;
 use crate::member::ids;
 use crate::replica::{COMMAND_VERSION, ChangeError, MemberInfo};
@@ -214,8 +214,12 @@ impl Agent {
                 Action::Restart => return Ok(Outcome::Restart),
                 Action::Quit(refusal) => return outcome_of(refusal),
             };
+            let awaited = member_that_says_wait(&event);
             action = self.machine.lock().step(self.machine.now(), event);
             self.publish(host, &mut problem);
+            if let (Host::Starting { phase }, Some(member), Action::Pause(_)) = (host, awaited, &action) {
+                phase.send_replace(format!("{problem}. For details, run `quorate status` on {member}"));
+            }
         }
     }
 
@@ -310,6 +314,13 @@ impl Agent {
         }
         Ok(None)
     }
+}
+
+/// Its name, or else its peer URL.
+fn member_that_says_wait(event: &Event) -> Option<String> {
+    let Event::Answered { url, answer, .. } = event else { return None };
+    let member = answer.members.iter().find(|it| it.peer_urls.contains(url) && !it.name.is_empty());
+    matches!(answer.verdict, Verdict::Wait { .. }).then(|| member.map_or(url, |it| &it.name).clone())
 }
 
 fn outcome_of(refusal: Refusal) -> Result<Outcome, StartError> {
