@@ -43,6 +43,9 @@ impl Client {
     /// # Errors
     /// [`Error::Invalid`] if the file cannot be written, and [`Error::Unavailable`] if no member sends
     /// a backup.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the path has either its old content or the complete backup.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), Error> {
         self.save_on_thread(path.into()).await
     }

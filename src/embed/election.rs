@@ -60,6 +60,9 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task resigns if this process was just elected.
     pub async fn campaign(
         &self,
         key: impl Into<String>,
@@ -218,6 +221,9 @@ impl Leadership {
     /// that time, and then drop the leadership. If somebody deletes or replaces the key, this returns at
     /// once, and another process may be the leader already. It also returns when the embedded member begins
     /// to [shut down](crate::Server::shutdown).
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn lost(&self) {
         // An error means that the task has ended.
         let _ = self.valid_until.clone().wait_for(Option::is_none).await;
@@ -228,6 +234,9 @@ impl Leadership {
     /// # Errors
     /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
     /// Otherwise, the key expires after its time to live.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task still deletes the key.
     pub async fn resign(self) -> Result<(), Error> {
         self.keeper.release().await
     }

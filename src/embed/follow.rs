@@ -26,6 +26,9 @@ impl Client {
     ///
     /// # Errors
     /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the read, and leaves no task behind.
     pub async fn follow(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
         self.start_view(dir.into(), Freshness::Confirmed).await
     }
@@ -37,6 +40,9 @@ impl Client {
     ///
     /// # Errors
     /// No member could be read.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the read, and leaves no task behind.
     pub async fn follow_allow_stale(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
         self.start_view(dir.into(), Freshness::Stale).await
     }

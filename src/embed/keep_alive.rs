@@ -49,6 +49,9 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task deletes the key if it was written.
     pub async fn keep_alive(
         &self,
         key: impl Into<String>,
@@ -92,6 +95,9 @@ impl KeepAlive {
     /// # Errors
     /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
     /// Otherwise, the key expires after its time to live.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task still deletes the key.
     pub async fn stop(self) -> Result<(), Error> {
         self.0.release().await
     }

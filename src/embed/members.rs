@@ -9,6 +9,9 @@ use crate::replica::MemberChange;
 
 impl Client {
     /// Returns the members of the cluster.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         match self.connection() {
             Connection::Member(member) => Ok(local::members(member.serving()?)),
@@ -17,6 +20,9 @@ impl Client {
     }
 
     /// Returns the leader. Fails with [`Error::NoQuorum`] if there is none.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn leader(&self) -> Result<Member, Error> {
         match self.connection() {
             Connection::Member(member) => local::leader(member.serving()?),
@@ -28,6 +34,9 @@ impl Client {
     /// [`Config::join`](crate::Config::join).
     ///
     /// Fails with [`Error::NoQuorum`] if the running members would no longer be a quorum.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn add_member<S: Into<String>>(
         &self,
         peer_urls: impl IntoIterator<Item = S>,
@@ -41,6 +50,9 @@ impl Client {
 
     /// Lets a standby vote as soon as it has caught up. A standby is a member that has joined with a
     /// discovery token after the cluster was complete. The v2 API of an etcd has no such request.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
         match self.connection() {
             Connection::Member(member) => {
@@ -52,6 +64,9 @@ impl Client {
 
     /// Returns a URL for [`Config::discovery`](crate::Config::discovery()), at which `size` members of
     /// another, new cluster find each other. Keep it secret. It expires if it is not used for a day.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, an unused token may remain until it expires.
     pub async fn new_discovery_url(&self, size: u32) -> Result<String, Error> {
         parse_cluster_size(&size.to_string()).map_err(Error::Invalid)?;
         match self.connection() {
@@ -61,6 +76,9 @@ impl Client {
     }
 
     /// Removes a member for good. It cannot return with its old data.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
         match self.connection() {
             Connection::Member(member) => {
@@ -71,6 +89,9 @@ impl Client {
     }
 
     /// Changes the peer URLs of a member. Do this before the member moves to a new address.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn update_member<S: Into<String>>(
         &self,
         id: u64,
@@ -93,6 +114,9 @@ impl Client {
     /// Call this when all members run the new version of Quorate. Afterwards, no member can go back to
     /// the old one. Returns `false` if the upgrade stays open, because some members are older than others.
     /// A repeated call does no harm. An etcd responds with [`Error::Invalid`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn finish_upgrade(&self) -> Result<bool, Error> {
         match self.connection() {
             Connection::Member(member) => local::finish_upgrade(member.serving()?).await,

@@ -53,6 +53,9 @@ impl Client {
 }
 
 /// A request that reads a key. Created by [`Client::get`].
+///
+/// # Cancel safety
+/// Dropping the future has no effect on the cluster.
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Get {
@@ -75,6 +78,9 @@ impl Get {
 }
 
 /// A request that lists a directory. Created by [`Client::list`].
+///
+/// # Cancel safety
+/// Dropping the future has no effect on the cluster.
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct List {
@@ -105,6 +111,9 @@ impl List {
 }
 
 /// A request that writes a key. Created by [`Client::set`], [`Client::create`] and [`Client::update`].
+///
+/// # Cancel safety
+/// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Set {
@@ -162,6 +171,9 @@ impl Set {
 }
 
 /// A request that deletes a key. Created by [`Client::delete`].
+///
+/// # Cancel safety
+/// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Delete {

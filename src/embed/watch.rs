@@ -41,6 +41,9 @@ impl Client {
 }
 
 /// A request to watch a key. Created by [`Client::watch`].
+///
+/// # Cancel safety
+/// Dropping the future ends the watch.
 #[derive(Clone, Debug)]
 #[must_use = "the watch starts when it is awaited"]
 pub struct WatchRequest {

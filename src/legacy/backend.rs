@@ -130,6 +130,9 @@ pub struct Handle(pub(super) member::Handle);
 
 impl Handle {
     /// Sets a key, optionally with a time to live. Returns when a quorum has the write on disk.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied.
     pub async fn set(
         &self,
         key: &str,
@@ -140,11 +143,17 @@ impl Handle {
     }
 
     /// Reads a key. The read is linearizable.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn get(&self, key: &str) -> Result<Node, BackendError> {
         self.0.get(key).await.map(|node| Node::of(&node)).map_err(BackendError::of)
     }
 
     /// Deletes a key.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied.
     pub async fn delete(&self, key: &str) -> Result<Arc<Event>, BackendError> {
         let key = Key::parse(key.as_bytes());
         Ok(self.write(Command::Delete { key, dir: false, recursive: false }).await?.event)

@@ -12,6 +12,9 @@ pub struct Node(Server);
 
 impl Node {
     /// Starts a member. See [`Server::start`].
+    ///
+    /// # Cancel safety
+    /// As for the same call of [`crate::Server`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
         Server::start(config.into()).await.map(Self).map_err(StartError::of)
     }
@@ -22,16 +25,25 @@ impl Node {
     }
 
     /// Waits until the member accepts writes.
+    ///
+    /// # Cancel safety
+    /// As for the same call of [`crate::Server`].
     pub async fn ready(&self) -> Result<(), String> {
         self.0.ready().await.map_err(|error| error.to_string())
     }
 
     /// Waits until the member has stopped.
+    ///
+    /// # Cancel safety
+    /// As for the same call of [`crate::Server`].
     pub async fn ended(&self) -> Result<(), String> {
         self.0.ended().await.map_err(|error| error.to_string())
     }
 
     /// Stops the member. See [`Server::shutdown`].
+    ///
+    /// # Cancel safety
+    /// As for the same call of [`crate::Server`].
     pub async fn shutdown(self) -> Result<(), String> {
         self.0.shutdown().await.map_err(|error| error.to_string())
     }

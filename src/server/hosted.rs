@@ -30,10 +30,14 @@ impl Server {
     ///
     /// # Errors
     /// The reason why the member cannot start. No thread of it is left running, and the start can
-    /// be repeated at once. So can a start whose future was dropped.
+    /// be repeated at once.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the member in the background. It may have joined its cluster already, so
+    /// keep its data directory. The start can be repeated at once.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         Self::start_on_thread(config, Purpose::Run).await
     }

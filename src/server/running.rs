@@ -161,6 +161,9 @@ impl Server {
     ///
     /// # Errors
     /// The reason why the member has stopped.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn ready(&self) -> Result<(), ServerError> {
         let mut announced = self.announced.clone();
         tokio::select! {
@@ -183,11 +186,17 @@ impl Server {
     /// # Errors
     /// The error that forced the member to stop, for example a failure of its disk, or a thread that has
     /// panicked or is stuck.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn ended(&self) -> Result<(), ServerError> {
         self.handle.ended().await.into_failure()
     }
 
     /// Returns the text of `/metrics`, in the format of Prometheus.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn metrics(&self) -> String {
         self.render_metrics().await
     }
@@ -216,6 +225,10 @@ impl Server {
     /// # Errors
     /// The error that had already stopped the member. It also fails if a thread or the disk hangs. The data directory and
     /// the peer port may then stay in use until the process exits.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the member at once, like dropping the `Server`. Its ports and its
+    /// directory become free a moment later. Its locks and registrations may stay until they expire.
     pub async fn shutdown(self) -> Result<(), ServerError> {
         self.stop_for_now().await
     }
@@ -247,6 +260,9 @@ impl Server {
     /// # Errors
     /// [`LeaveError::StillMember`] if the member may have kept its place: for example, it is the last voter, the
     /// cluster has no quorum, or self-healing is off. [`LeaveError::Stopped`] if an error had already stopped it.
+    ///
+    /// # Cancel safety
+    /// As for [`Server::shutdown`]. The member may or may not have left, so keep its data directory.
     pub async fn leave(self) -> Result<(), LeaveError> {
         self.stop_for_good().await
     }

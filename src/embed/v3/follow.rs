@@ -41,6 +41,9 @@ impl Client {
     ///
     /// # Errors
     /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the read, and leaves no task behind.
     pub async fn follow(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
         self.start_view(keys.into(), Freshness::Confirmed).await
     }
@@ -54,6 +57,9 @@ impl Client {
     ///
     /// # Errors
     /// No member could be read, or the member is new and has no keys yet.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the read, and leaves no task behind.
     pub async fn follow_allow_stale(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
         self.start_view(keys.into(), Freshness::Stale).await
     }

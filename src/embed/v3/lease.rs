@@ -18,6 +18,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(100);
 impl Client {
     /// Creates a lease that expires after `ttl`, unless it is renewed. The time is rounded up to whole
     /// seconds. [`Put::lease`](super::request::Put::lease) attaches keys to it.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, an unused lease may remain until it expires.
     pub async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(Lease::of(v3_client::Lease::grant(self, ttl).await?))
     }
@@ -25,6 +28,9 @@ impl Client {
     /// Restarts the time of a lease once, and returns that time.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lease may still be renewed.
     pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
         let renewed = v3_client::Lease::new(lease.0, Duration::ZERO, BootTime::now()).renew(self).await?;
         renewed.map(|renewed| seconds(renewed.ttl)).ok_or_else(|| Error::NotFound(LEASE.to_owned()))
@@ -62,6 +68,9 @@ impl Client {
     /// Returns the time until a lease expires, rounded down to seconds.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn time_to_live(&self, lease: LeaseId) -> Result<Duration, Error> {
         Ok(seconds(self.read_lease(lease, false).await?.ttl))
     }
@@ -69,6 +78,9 @@ impl Client {
     /// Returns the keys of a lease in the order of their bytes. The user needs the right to read them.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
         let mut keys = self.read_lease(lease, true).await?.keys;
         keys.sort_unstable();
@@ -78,6 +90,9 @@ impl Client {
     /// Ends a lease, and deletes its keys in one revision.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended already.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
         let request = pb::LeaseRevokeRequest { id: lease.0 };
         let revoked =

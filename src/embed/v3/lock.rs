@@ -50,6 +50,9 @@ impl Client {
     /// # Errors
     /// No member can be reached at first, or the keys are forbidden. Later, the call waits through
     /// outages. It fails with [`Error::Stopped`] when the embedded member ends.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
         self.campaign(name, "", ttl).await
     }
@@ -72,6 +75,9 @@ impl Client {
     ///
     /// # Errors
     /// As for [`lock`](Self::lock), but an outage ends the call with [`Error::NoQuorum`] after 15 seconds.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
         match timeout(TRY_TIME, self.acquire(name.as_ref(), b"", ttl, IfTaken::Fail)).await {
             Ok(Err(Error::AlreadyExists(_))) => Ok(None),
@@ -84,6 +90,9 @@ impl Client {
     /// such as its address. Others read that with [`leader`](Self::leader).
     ///
     /// It excludes a v2 election [only for some names](Self::lock).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn campaign(
         &self,
         name: impl AsRef<[u8]>,
@@ -122,6 +131,9 @@ impl Client {
     ///
     /// In a [view](Self::follow) of the prefix `NAME/`, that is the key with the lowest `create_revision`.
     /// The leader of a v2 election does not count: it has the key `NAME`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         Queue::new(self, name.as_ref()).owner().await
     }
@@ -159,6 +171,9 @@ impl Lock {
     ///
     /// To outlast a frozen member elsewhere, the TTL must exceed three times the
     /// [`timeout`](crate::ClientBuilder::timeout) of the client.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn lost(&self) {
         self.leadership.lost().await;
     }
@@ -168,6 +183,9 @@ impl Lock {
     /// # Errors
     /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
     /// Otherwise, the key expires after its time to live.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task still deletes the key.
     pub async fn release(self) -> Result<(), Error> {
         self.leadership.resign().await
     }

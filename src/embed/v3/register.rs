@@ -22,6 +22,9 @@ impl Client {
     ///
     /// # Errors
     /// The first write failed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a task deletes the key if it was written.
     pub async fn register(
         &self,
         key: impl AsRef<[u8]>,

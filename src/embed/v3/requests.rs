@@ -11,6 +11,9 @@ use bytes::Bytes;
 
 impl Client {
     /// Reads one key. The result contains every write that was confirmed before.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         Ok(self.range(key).await?.kvs.pop())
     }
@@ -36,6 +39,9 @@ impl Client {
     /// Drops the history before this revision. Quorate also drops old revisions by itself.
     ///
     /// Fails with [`Error::Compacted`] if this was done already.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = pb::CompactionRequest { revision, physical: false };
         self.call::<pb::CompactionResponse>("/etcdserverpb.KV/Compact", Kind::Write, &request).await.map(drop)
@@ -68,6 +74,9 @@ pub enum SortOrder {
 }
 
 /// A request that reads keys. Created by [`Client::range`].
+///
+/// # Cancel safety
+/// Dropping the future has no effect on the cluster.
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Range {
@@ -176,6 +185,9 @@ impl Pages {
 
     /// Reads the next page. Returns `None` after the last one. The `count` of a page includes the later
     /// pages. After an error, another call asks for the same page.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the next call asks for the same page.
     pub async fn next(&mut self) -> Result<Option<RangeResult>, Error> {
         let Some(rest) = &mut self.rest else { return Ok(None) };
         if rest.request.sort_order() != pb::range_request::SortOrder::None {
@@ -194,6 +206,9 @@ impl Pages {
 }
 
 /// A request that writes a key. Created by [`Client::put`].
+///
+/// # Cancel safety
+/// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Put {
@@ -220,6 +235,9 @@ impl Put {
 }
 
 /// A request that deletes keys. Created by [`Client::delete`].
+///
+/// # Cancel safety
+/// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Delete {

@@ -46,6 +46,9 @@ impl Client {
 }
 
 /// A transaction. Created by [`Client::txn`].
+///
+/// # Cancel safety
+/// If the future is dropped, the transaction may still be applied, but never in part.
 #[derive(Clone, Debug)]
 #[must_use = "the request is sent when it is awaited"]
 pub struct Txn {

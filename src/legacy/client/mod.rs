@@ -13,6 +13,8 @@ use futures_util::{Stream, TryStreamExt as _};
 use std::time::Duration;
 
 /// A client of one cluster. Clones share their connections and the current endpoint. TTLs are in seconds.
+///
+/// If the future of a call is dropped, its change may still be applied.
 #[derive(Clone, Debug)]
 pub struct Client(current::Client);
 
