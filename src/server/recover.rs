@@ -61,6 +61,9 @@ impl Server {
     /// # Errors
     /// [`RecoverError::Refused`] if a member has a leader or a newer log, or if those that answer are a quorum.
     /// The text names the member to use instead.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect on the cluster.
     pub async fn plan_recovery(&self) -> Result<RecoveryPlan, RecoverError> {
         self.survey().await
     }
@@ -86,6 +89,11 @@ impl Server {
     /// # Errors
     /// The members are asked again, and the call is refused unless that gives the same plan. So a repeated call
     /// changes nothing.
+    ///
+    /// # Cancel safety
+    /// **Dropping the future can leave the member stopped,** with or without the recovery. So run this call
+    /// in a task of its own, and not under a timeout or directly in an HTTP route. If it was dropped and
+    /// [`Server::health`] reports a stop, call [`Server::shutdown`] and [`Server::start`], and plan again.
     pub async fn recover(&mut self, plan: &RecoveryPlan) -> Result<(), RecoverError> {
         self.restart_alone(plan).await
     }
