@@ -8,13 +8,17 @@
 //! - `FOUNDERS`: the hosts that create the cluster, separated by commas. Or `DISCOVERY`: a discovery URL.
 //! - `ALL_REPLICAS`, optional: a DNS name for all hosts.
 //! - `RESTORE`, optional: a backup for a new cluster.
+//!
+//! After a lost quorum, an operator reads the plan on a replica's own host, and sends it back to confirm it:
+//! `curl 127.0.0.1:8081/recovery | tee plan`, and then `curl --upload-file plan 127.0.0.1:8081/recovery`.
 
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use quorate::v3::{Client, Keys};
-use quorate::{Config, Error, LeaveError, Server};
+use quorate::{Config, Error, LeaveError, Server, StopCause};
+use std::convert::Infallible;
 use std::env;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -28,7 +32,7 @@ type Failure = Box<dyn std::error::Error>;
 /// The status and the text of a failed request.
 type Refusal = (StatusCode, String);
 
-/// `None` while the member starts, and while it leaves.
+/// `None` while the member starts, and while it leaves. A recovery holds the write lock.
 type Member = Arc<RwLock<Option<Server>>>;
 
 const PEER_PORT: u16 = 7001;
@@ -47,6 +51,10 @@ async fn main() -> Result<(), Failure> {
         [(Ipv6Addr::UNSPECIFIED, 8080).into(), (Ipv4Addr::UNSPECIFIED, 8080).into()];
     let listener = TcpListener::bind(&everywhere[..]).await?;
     tokio::spawn(axum::serve(listener, routes(member.clone())).into_future());
+    // The clients of the service must not be able to start a recovery.
+    let local = [SocketAddr::from((Ipv4Addr::LOCALHOST, 8081))];
+    let admin = Router::new().route("/recovery", get(plan_recovery).put(recover)).with_state(member.clone());
+    tokio::spawn(axum::serve(TcpListener::bind(&local[..]).await?, admin).into_future());
 
     let ended = tokio::select! {
         ended = run(config, &member) => ended,
@@ -55,6 +63,7 @@ async fn main() -> Result<(), Failure> {
     };
 
     // `run` has dropped its registration and its leadership. `leave` removes both, and gives up the vote.
+    // A service that keeps its disks and at least three replicas should call `shutdown` instead.
     let Some(server) = member.write().await.take() else { return ended };
     match server.leave().await {
         Err(LeaveError::StillMember(reason)) => println!("keep the disk of this replica: {reason}"),
@@ -85,25 +94,60 @@ fn config() -> Result<Config, Failure> {
     Ok(config.initial_cluster(required("FOUNDERS")?.split(',').map(|host| (host, (host, PEER_PORT)))))
 }
 
-/// Runs through outages, and fails when the member has stopped, for example because of its disk.
+/// Runs through outages and recoveries. Fails if the member stops for another reason, such as its disk.
 async fn run(config: Config, member: &Member) -> Result<(), Failure> {
-    let host = config.name.clone();
-    let server = Server::start(config).await?;
-    let v3 = server.client().v3();
-    *member.write().await = Some(server);
+    let host = &config.name;
+    loop {
+        let Ok(v3) = client(member).await else {
+            let server = Server::start(config.clone()).await?;
+            *member.write().await = Some(server);
+            continue;
+        };
+        let Err(error) = tokio::try_join!(register(&v3, host), follow(&v3), lead(&v3, host));
+        println!("role: none");
 
-    let _registration = loop {
-        match v3.register(format!("/instances/{host}"), &host, TTL).await {
-            Err(error) if error.is_transient() && is_alive(member).await => tokio::time::sleep(TTL / 6).await,
-            registered => break registered?,
+        let mut member = member.write().await;
+        match member.as_ref().map(Server::health) {
+            // Another replica was recovered. The next start moves the data aside, and joins it.
+            Some(Err(Error::Stopped(end))) if end.cause() == StopCause::Superseded => {
+                if let Some(server) = member.take() {
+                    _ = server.shutdown().await;
+                }
+            }
+            Some(Err(Error::Stopped(end))) => return Err(end.into()),
+            // This replica was recovered, so it has a new member.
+            _ if v3.is_stopped() => {}
+            _ => return Err(error.into()),
         }
-    };
-    tokio::try_join!(follow(&v3), lead(&v3, &host))?;
+    }
+}
+
+/// Waits before a retry. At the quota, the replica must keep running, so that somebody can delete settings.
+async fn pause_or_fail(v3: &Client, error: Error) -> Result<(), Error> {
+    if v3.is_stopped() || !(error.is_transient() || matches!(error, Error::NoSpace(_))) {
+        return Err(error);
+    }
+    println!("retrying: {error}");
+    tokio::time::sleep(TTL / 6).await;
     Ok(())
 }
 
+async fn register(v3: &Client, host: &str) -> Result<Infallible, Error> {
+    loop {
+        match v3.register(format!("/instances/{host}"), host, TTL).await {
+            Ok(_registration) => return std::future::pending().await,
+            Err(error) => pause_or_fail(v3, error).await?,
+        }
+    }
+}
+
 async fn follow(v3: &Client) -> Result<(), Error> {
-    let mut view = v3.follow_allow_stale(Keys::prefix("/instances/")).await?;
+    let mut view = loop {
+        match v3.follow_allow_stale(Keys::prefix("/instances/")).await {
+            Ok(view) => break view,
+            Err(error) => pause_or_fail(v3, error).await?,
+        }
+    };
     loop {
         let instances = view.current();
         let hosts: Vec<_> = instances.iter().map(|kv| String::from_utf8_lossy(&kv.value)).collect();
@@ -114,10 +158,14 @@ async fn follow(v3: &Client) -> Result<(), Error> {
 
 async fn lead(v3: &Client, host: &str) -> Result<(), Error> {
     loop {
-        let leadership = v3.campaign("/leader", host, TTL).await?;
-        println!("role: leader with the token {}", leadership.token());
-        leadership.lost().await;
-        println!("role: candidate");
+        match v3.campaign("/leader", host, TTL).await {
+            Ok(leadership) => {
+                println!("role: leader with the token {}", leadership.token());
+                leadership.lost().await;
+                println!("role: candidate");
+            }
+            Err(error) => pause_or_fail(v3, error).await?,
+        }
     }
 }
 
@@ -126,7 +174,7 @@ fn routes(member: Member) -> Router {
         .route("/readyz", get(readiness))
         .route("/livez", get(liveness))
         .route("/metrics", get(metrics))
-        .route("/settings/{name}", get(read_setting).put(write_setting))
+        .route("/settings/{name}", get(read_setting).put(write_setting).delete(delete_setting))
         .with_state(member)
 }
 
@@ -139,13 +187,12 @@ async fn readiness(State(member): State<Member>) -> Result<(), Refusal> {
     }
 }
 
-async fn liveness(State(member): State<Member>) -> StatusCode {
-    if is_alive(&member).await { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
-}
-
-/// A restart helps only a member that has stopped.
-async fn is_alive(member: &Member) -> bool {
-    !matches!(member.read().await.as_ref().map(Server::health), Some(Err(Error::Stopped(_))))
+/// A restart helps only a member that has stopped. This probe must not wait for a recovery.
+async fn liveness(State(member): State<Member>) -> Result<(), Refusal> {
+    match member.try_read().ok().and_then(|member| member.as_ref().map(Server::health)) {
+        Some(Err(Error::Stopped(end))) if end.cause() != StopCause::Superseded => Err(unavailable(end)),
+        _ => Ok(()),
+    }
 }
 
 async fn metrics(State(member): State<Member>) -> Result<String, Refusal> {
@@ -164,6 +211,30 @@ async fn write_setting(
     value: String,
 ) -> Result<(), Refusal> {
     client(&member).await?.put(format!("/settings/{name}"), value).await.map(drop).map_err(unavailable)
+}
+
+/// Needs no lock and no leadership, because nobody gets those at the quota.
+async fn delete_setting(State(member): State<Member>, Path(name): Path<String>) -> Result<(), Refusal> {
+    client(&member).await?.delete(format!("/settings/{name}")).await.map(drop).map_err(unavailable)
+}
+
+async fn plan_recovery(State(member): State<Member>) -> Result<String, Refusal> {
+    let plan = member.read().await.as_ref().ok_or_else(no_member)?.plan_recovery().await;
+    Ok(plan.map_err(unavailable)?.to_string())
+}
+
+async fn recover(State(member): State<Member>, confirmed: String) -> Result<(), Refusal> {
+    // A route is cancelled if its caller hangs up, which would leave the member stopped.
+    let task = tokio::spawn(async move {
+        let mut member = member.write().await;
+        let server = member.as_mut().ok_or_else(no_member)?;
+        let plan = server.plan_recovery().await.map_err(unavailable)?;
+        if plan.to_string() != confirmed.trim() {
+            return Err((StatusCode::CONFLICT, "this is not the current plan".to_owned()));
+        }
+        server.recover(&plan).await.map_err(unavailable)
+    });
+    task.await.map_err(unavailable)?
 }
 
 async fn client(member: &Member) -> Result<Client, Refusal> {
