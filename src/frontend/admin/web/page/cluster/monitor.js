@@ -178,6 +178,8 @@ export class Monitor extends Store {
     member.status = status;
     member.respondedAt = Date.now();
     member.failingSince = null;
+    // After a split brain, higher indexes may belong to the side that was given up.
+    if (status.healthy && status.leader === status.id) this.commits = this.commits.filter(({ committed }) => committed <= status.committed);
     member.lag = Math.max(0, this.#committedBefore(member.respondedAt - GRACE) - status.applied);
     this.commits.push({ time: member.respondedAt, committed: status.committed });
     this.#updateList();

@@ -73,10 +73,26 @@ export class EventStream extends Store {
       const response = await this.client.send(url, path, { signal: stop.signal, timeout: null });
       this.error = null;
       const index = Number(response.headers.get("X-Etcd-Index"));
+      if (index + 1 < this.#nextIndex) {
+        // The member lags, or the cluster has gone back and would never send the next event.
+        const current = await this.#currentIndex(stop.signal);
+        if (current + 1 < this.#nextIndex) return this.#onGap(current);
+      }
       await this.#deliver(response.body.pipeThrough(new TextDecoderStream()).getReader(), index);
     } finally {
       unsubscribe();
       stop.abort();
+    }
+  }
+
+  /** Reads the cluster's index with a quorum. */
+  async #currentIndex(signal) {
+    try {
+      const { headers } = await this.client.get(`${directoryPath(this.#directory)}?quorum=true&limit=1`, signal);
+      return Number(headers.get("X-Etcd-Index"));
+    } catch (error) {
+      if (error.status === 404) return error.index;
+      throw error;
     }
   }
 

@@ -46,6 +46,8 @@ export class Catalog extends Store {
   #history = new History();
   /** The revision up to which the history was read, and when. */
   #position = { revision: 0, time: 0 };
+  /** The revision in the status at the last read. */
+  #statusRevision = 0;
   /** @type {Map<string, number>} For each removed instance, the revision up to which its key in `_down` was checked. */
   #reasonPositions = new Map();
 
@@ -146,6 +148,12 @@ export class Catalog extends Store {
   /** @param {AbortSignal} signal */
   async #readChanges(signal) {
     const [now, status] = [Date.now(), this.v3Status()];
+    // The cluster may have gone back. If the member only lags, this costs one more read of the history.
+    if (status && status.revision < this.#statusRevision) {
+      this.#position = { revision: 0, time: 0 };
+      this.#reasonPositions.clear();
+    }
+    this.#statusRevision = status?.revision ?? this.#statusRevision;
     const path = `/debug/v3/changes?prefix=${inQuery(`${this.directory}/`)}&afterMs=${now - RECENT}`;
     for (let hasMore = true; hasMore;) {
       const { revision, time } = this.#position;
