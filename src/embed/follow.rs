@@ -22,7 +22,8 @@ impl Client {
     /// key is not current. [`Client::keep_alive`] has an example.
     ///
     /// In the v2 API, each key of a transaction has its own index. The view of the v3 client shows
-    /// them together, and also keeps up with more changes over a slow network.
+    /// them together, and also keeps up with more changes over a slow network. Over HTTP, this view
+    /// reads the directory in one response of at most 512 MiB. The v3 view has no such limit.
     ///
     /// # Errors
     /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).

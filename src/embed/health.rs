@@ -9,6 +9,8 @@ impl Server {
     /// Use it for a readiness probe, so that an update waits until the cluster can lose the next member.
     /// A liveness probe must fail only for [`Error::Stopped`].
     ///
+    /// Both sides of a split brain are healthy. [`Server::metrics`] then has `quorate_alarm{type="SPLIT"} 1`.
+    ///
     /// # Errors
     /// - [`Error::Stopped`]: it never will again.
     /// - [`Error::NoQuorum`]: it has no leader, is cut off, or is behind. A standby that keeps up is healthy.

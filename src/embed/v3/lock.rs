@@ -49,7 +49,8 @@ impl Client {
     ///
     /// # Errors
     /// No member can be reached at first, or the keys are forbidden. Later, the call waits through
-    /// outages. It fails with [`Error::Stopped`] when the embedded member ends.
+    /// outages. It fails with [`Error::Stopped`] when the embedded member ends, and with
+    /// [`Error::NoSpace`] at the quota. So work that frees space must need no lock.
     ///
     /// # Cancel safety
     /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.

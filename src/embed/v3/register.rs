@@ -21,7 +21,7 @@ impl Client {
     /// outage, or if somebody has deleted it or changed its value.
     ///
     /// # Errors
-    /// The first write failed.
+    /// The first write failed, for example with [`Error::NoSpace`] at the quota.
     ///
     /// # Cancel safety
     /// If the future is dropped, a task deletes the key if it was written.
