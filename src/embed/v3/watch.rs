@@ -141,7 +141,7 @@ impl Source {
                 }
                 // The header of this response says nothing about the events that were sent.
                 Some(Ok(response)) if response.created => {
-                    self.check_member(types::revision(response.header)).await?
+                    self.check_member(types::revision(response.header)).await?;
                 }
                 Some(Ok(response)) if !response.canceled => {
                     events.extend(response.events.into_iter().map(Event::new));
