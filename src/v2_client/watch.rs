@@ -16,7 +16,6 @@ use super::http::{HttpResponse, Request};
 use super::transport::{PROBE_INTERVAL, parse_endpoint, read_body};
 use super::types::{GetOptions, Response, WatchOptions};
 use crate::net::watch_position::{gone_back, implied_by_start};
-use crate::store::ErrorCode;
 use futures_util::Stream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +27,10 @@ const MIN_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(2);
 /// How long a probe waits for an event.
 const PROBE_WAIT: Duration = Duration::from_millis(100);
+/// The error codes "Key not found" and "Not a directory".
+const MISSING: [u16; 2] = [100, 104];
+/// The error code after which a client reads its keys again.
+const HISTORY_CLEARED: u16 = 401;
 
 impl Client {
     /// Waits for one event, without a timeout. Drop the future to cancel the watch.
@@ -123,9 +126,8 @@ impl Watcher {
 
     /// Reads the cluster's index with a quorum.
     pub(crate) async fn current_index(&self) -> Result<u64, Error> {
-        let missing = [ErrorCode::KeyNotFound, ErrorCode::NotDir].map(ErrorCode::number);
         match self.client.get(&self.key, &GetOptions { quorum: Some(true), ..GetOptions::default() }).await {
-            Err(Error::Api(error)) if missing.contains(&error.code) => Ok(error.index),
+            Err(Error::Api(error)) if MISSING.contains(&error.code) => Ok(error.index),
             found => Ok(found?.etcd_index),
         }
     }
@@ -135,8 +137,9 @@ impl Watcher {
         if index >= reached {
             return Ok(());
         }
-        let (code, cause) = (ErrorCode::EventIndexCleared, gone_back("index", self.wait_index - 1, index));
-        Err(Error::Api(ApiError { code: code.number(), message: code.message().to_owned(), cause, index }))
+        let (message, cause) =
+            ("The index has gone back".to_owned(), gone_back("index", self.wait_index - 1, index));
+        Err(Error::Api(ApiError { code: HISTORY_CLEARED, message, cause, index }))
     }
 
     /// Sends one long poll. Returns `None` if it has ended without an event, or if its member is silent.

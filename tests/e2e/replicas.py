@@ -20,7 +20,7 @@ from checking import eventually, expect, expect_equal
 from cluster import request
 from disks import FaultyDisk
 from fleet import secret_file
-from guest import run_scenario
+from guest import last, leaders, run_scenario
 from hosts import Hosts
 from programs import start, write
 
@@ -231,13 +231,88 @@ def found_and_restore(ctx, program):
     replicas.expect_all_writes("the restored replica was killed")
 
 
+def leave_and_return(ctx, program):
+    """A replica gets SIGTERM before it has caught up, and others get it while self-healing is off."""
+    replicas = Replicas(ctx, program, SOLE_FOUNDER)
+    replicas.scale(1)
+    replicas.expect_all_writes("one founder")
+
+    def stop_newcomer(ordinal):
+        # It can ask for its place, but the leader cannot connect to send the log.
+        replicas.hosts.drop(ordinal + 1, "behind", "tcp dport 7001")
+        replicas.start(ordinal)
+        eventually(lambda: replicas.status(ordinal, "GET", "/metrics") == 200, 60, "`Server::start` has returned")
+        replicas.running[ordinal].process.terminate()
+        replicas.hosts.accept(ordinal + 1, "behind")
+        expect_equal(replicas.running.pop(ordinal).wait_for_exit(30), 0, "the exit code of the new replica")
+
+    stop_newcomer(1)
+    replicas.scale(3)
+    replicas.expect_all_writes("a new replica has left and returned")
+
+    replicas.tool(0, "healing", "off")
+    stop_newcomer(3)
+    expect_equal(replicas.stop(2), [2], "the replicas whose disks must stay")
+    replicas.scale(4)
+    replicas.expect_all_writes("a new replica and a voter have left and returned without healing")
+
+
+def await_work(replicas):
+    """All replicas see each other's registrations, and one of them leads."""
+    running, expected = replicas.running.values(), " ".join(map(host_name, sorted(replicas.running)))
+    eventually(lambda: len(leaders(running)) == 1 and all(last(it, "instances") == expected for it in running), 120, "the replicas work")
+
+
+def restart_at_the_quota(ctx, program):
+    replicas = Replicas(ctx, program, SOLE_FOUNDER)
+    replicas.scale(1)
+    replicas.expect_all_writes("one founder")
+    for number in itertools.count():
+        if replicas.status(0, "PUT", f"/settings/large{number}", b"v" * 1_000_000) == 503:
+            break
+    replicas.update(keeps_disks=True)
+    eventually(lambda: "no space" in last(replicas.running[0], "retrying"), 30, "the replica waits for space")
+    for large in range(number):
+        expect_equal(replicas.status(0, "DELETE", f"/settings/large{large}"), 200, "the status of a delete")
+    await_work(replicas)
+    replicas.expect_all_writes(f"restarted at the quota, with {number} MB")
+
+
+def recover_in_process(ctx, program):
+    """Two voters are lost. No process ends: neither the recovered replica, nor one that follows, nor a lost voter that returns."""
+    replicas, plan = Replicas(ctx, program, FOUNDERS), ctx.dir / "plan"
+    replicas.scale(4)
+    replicas.expect_all_writes("three voters and a standby")
+    for ordinal in (1, 2):
+        replicas.running.pop(ordinal).kill()
+
+    def ask(ordinal, *options):
+        curl = ("curl", "--silent", "--fail", "--noproxy", "*", *options, "127.0.0.1:8081/recovery")
+        return ctx.run(*replicas.hosts.prefix(ordinal + 1), *curl).returncode == 0
+
+    survivor, *_ = eventually(lambda: [ordinal for ordinal in replicas.running if ask(ordinal, "--output", plan)], 60, "a plan", 0.5)
+    expect(not ask(survivor, "--request", "PUT"), "the replica recovers without a confirmed plan")
+    expect(ask(survivor, "--upload-file", plan), "the recovery has failed")
+    await_work(replicas)
+    replicas.scale(4)
+    await_work(replicas)
+    replicas.expect_all_writes("recovered")
+    followers = {ordinal for ordinal in replicas.running if (replicas.volume(ordinal) / "data/before-recovery-1").exists()}
+    expect_equal(followers, set(replicas.running) - {survivor}, "the replicas that have moved their data aside")
+
+
+SCENARIOS = (leave_and_return, restart_at_the_quota, recover_in_process, scale_and_update, shrink_with_slow_disks, found_and_restore)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("quorate", type=os.path.abspath, help="the program with the tools")
     parser.add_argument("service", type=os.path.abspath, help="the example")
+    parser.add_argument("--only", choices=[scenario.__name__ for scenario in SCENARIOS], help="run one scenario")
     arguments = parser.parse_args()
-    for scenario in (scale_and_update, shrink_with_slow_disks, found_and_restore):
-        run_scenario(scenario, arguments.quorate, arguments.service)
+    for scenario in SCENARIOS:
+        if arguments.only in (None, scenario.__name__):
+            run_scenario(scenario, arguments.quorate, arguments.service)
 
 
 if __name__ == "__main__":

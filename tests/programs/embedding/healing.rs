@@ -1,6 +1,6 @@
 //! Instances without a client port come and go.
 
-use super::{LONG, config, start};
+use super::{LONG, config, start, with_default_timeout};
 use crate::support::http::Connection;
 use crate::support::process::free_port;
 use crate::support::wait::{eventually, wait_for};
@@ -94,7 +94,8 @@ async fn an_instance_that_leaves_right_after_its_start_can_return_with_or_withou
     for heals in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let (_service, token) = new_token(dir.path(), 1).await;
-        let mut first = instance(dir.path(), "a", &token);
+        // A cluster that has never healed admits standbys only through a client port.
+        let mut first = with_default_timeout(config(&dir.path().join("a"))).discovery(&token);
         first.self_healing = Some(heals);
         let founder = start(first).await;
 

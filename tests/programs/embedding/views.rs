@@ -95,12 +95,10 @@ async fn a_view_can_start_stale_after_a_restart_without_a_quorum() {
 #[tokio::test(flavor = "multi_thread")]
 async fn views_and_mirrors_read_large_values_that_follow_small_ones() {
     let dir = tempfile::tempdir().unwrap();
-    let mut small = config(dir.path()).memory_bytes(64 << 20);
-    small.quota_backend_bytes = 16 << 20;
-    let server = start(small).await;
+    let server = start(config(dir.path()).memory_bytes(256 << 20)).await;
     let v3 = server.client().v3();
     for at in 0..28 {
-        v3.put(format!("/s/{at:02}"), "v".repeat(if at < 16 { 100 } else { 400_000 })).await.unwrap();
+        v3.put(format!("/s/{at:02}"), "v".repeat(if at < 16 { 100 } else { 1_450_000 })).await.unwrap();
     }
     let refusal = v3.range(Keys::prefix("/s/")).await.map(drop).unwrap_err();
     assert!(refusal.to_string().contains("the response is larger"), "{refusal}");
@@ -113,7 +111,7 @@ async fn views_and_mirrors_read_large_values_that_follow_small_ones() {
     let copy = start(config(&dir.path().join("copy"))).await;
     let [from, to] = [&server, &copy].map(|server| server.client_urls()[0].to_string());
     let command = [env!("CARGO_BIN_EXE_quorate"), "ctl", "--endpoints", &from, "make-mirror", &to];
-    let mut mirror = Process::new(command.map(str::to_owned).into(), dir.path().join("log"));
+    let mut mirror = Process::new(command, dir.path().join("log"));
     mirror.start().unwrap();
     eventually("all copies", async || {
         assert!(mirror.is_running(), "{}", mirror.log_tail());
