@@ -1,13 +1,21 @@
 //! Watches that are ahead of their member.
 
-use super::{config, start, with_default_timeout};
+use super::{config, start};
 use crate::client::patient;
-use crate::support::cluster::configs;
+use crate::support::process::Process;
 use crate::support::single::{Product, Single};
 use crate::support::wait::{eventually, wait_for};
-use futures_util::future::join_all;
-use quorate::{Error, Server};
-use std::time::Duration;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate::Error;
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use tokio::net::TcpListener;
 
 async fn assert_gone_back(mut v2: quorate::Watch, mut v3: quorate::v3::Watch) {
     let (v2, v3) = tokio::join!(wait_for("an error", v2.next()), wait_for("an error", v3.next()));
@@ -55,28 +63,53 @@ async fn a_watch_waits_for_the_near_future_but_not_for_a_position_of_a_lost_reco
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_watch_continues_at_a_member_that_lags() {
-    let dir = tempfile::tempdir().unwrap();
-    let configs: Vec<_> = configs(dir.path(), 3).into_iter().map(with_default_timeout).collect();
-    let mut servers = join_all(configs.iter().cloned().map(start)).await;
-    let client = patient().build(servers.iter().flat_map(Server::client_urls)).unwrap();
-    eventually("a write", async || servers[2].client().v3().put("/k", "").await).await;
-    servers.pop().unwrap().shutdown().await.unwrap();
-    eventually("a write", async || client.v3().put("/missed", "").await).await;
-    let mut watch = eventually("a watch", async || client.v3().watch("/later").await).await;
-    for server in servers {
-        server.shutdown().await.unwrap();
-    }
-
-    let behind = Server::start(configs[2].clone()).await.unwrap();
-    let early = tokio::time::timeout(Duration::from_secs(1), watch.next()).await;
-    assert!(early.is_err(), "{early:?}");
-    let write = async {
-        let second = start(configs[0].clone()).await;
-        eventually("a write", async || behind.client().v3().put("/later", "v").await).await;
-        second
+/// A cluster at revision 50, whose first watch breaks. Later watches reach a member at revision 7, which then
+/// catches up. A real member with a leader lags too briefly for a test.
+async fn serve_lagging_member(listener: TcpListener, calls: Arc<Mutex<Vec<String>>>) {
+    // The encoded fields `header.revision`, `created`, and `events` with the key "late" at revision 51.
+    const CREATED: &[u8] = b"\x18\x01";
+    const EVENT: &[u8] = b"\x5a\x0a\x12\x08\x0a\x04late\x18\x33";
+    let message = |revision: u8, rest: &[u8]| {
+        [&[0, 0, 0, 0, u8::try_from(4 + rest.len()).unwrap(), 0x0a, 2, 0x18, revision], rest].concat()
     };
-    let (event, _second) = tokio::join!(wait_for("an event", watch.next()), write);
-    assert_eq!(event.unwrap().unwrap().kv.value, "v");
+    let respond = move |request: Request<Incoming>| {
+        let (method, mut calls) = (request.uri().path().rsplit('/').next().unwrap(), calls.lock().unwrap());
+        let body = match (method, calls.iter().filter(|call| *call == method).count()) {
+            ("Watch", 0) => message(50, CREATED),
+            ("Watch", _) => [message(7, CREATED), message(51, EVENT)].concat(),
+            _ => message(50, b""),
+        };
+        if matches!(method, "Watch" | "Range") {
+            calls.push(method.to_owned());
+        }
+        ready(
+            Response::builder().header("content-type", "application/grpc").body(Full::new(Bytes::from(body))),
+        )
+    };
+    loop {
+        let stream = TokioIo::new(listener.accept().await.unwrap().0);
+        tokio::spawn(
+            Builder::new(TokioExecutor::new()).serve_connection(stream, service_fn(respond.clone())),
+        );
+    }
+}
+
+#[tokio::test]
+async fn v3_watches_continue_at_a_member_that_lags() {
+    let (listener, calls) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(serve_lagging_member(listener, Arc::clone(&calls)));
+    let assert_checked =
+        || assert_eq!(std::mem::take(&mut *calls.lock().unwrap())[..3], ["Watch", "Watch", "Range"]);
+
+    let mut watch = patient().build([&url]).unwrap().v3().watch("late").after(50).await.unwrap();
+    assert_eq!(wait_for("an event", watch.next()).await.unwrap().unwrap().kv.mod_revision, 51);
+    assert_checked();
+
+    let dir = tempfile::tempdir().unwrap();
+    let command = [env!("CARGO_BIN_EXE_quorate"), "ctl", "--endpoints", &url, "watch", "late"];
+    let mut tool = Process::new(command, dir.path().join("log"));
+    tool.start().unwrap();
+    eventually("an event", async || tool.log_tail().contains("PUT")).await;
+    assert_checked();
 }
