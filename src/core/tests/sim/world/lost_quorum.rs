@@ -53,8 +53,10 @@ impl World {
             |replica: &Replica| lost.iter().any(|other| replica.roster().get(*other).is_some());
         let waits = member.disk.lost_entries && member.replica.as_ref().is_some_and(misses_answer);
         let participates = member.replica.as_ref().is_some_and(|replica| replica.report().participates);
+        // A suspended member applies nothing, so any committed change in its log looks like its removal.
+        let is_removed = self.is_removed(id) && !participates && !self.is_suspended_by_lost_liar(id);
         let is_missing = lost.contains(&id)
-            || (self.is_removed(id) && !participates)
+            || is_removed
             || (waits && allowed.has(Excuse::RestoredVoterWaits))
             || self.is_left_behind(id, allowed);
         !is_missing
