@@ -53,6 +53,8 @@ pub(crate) struct LostQuorum {
     pub awaited_voters: Vec<String>,
     /// The name of the member that an operator could recover.
     pub survivor: Option<String>,
+    /// The cluster has a quorum without this member, and does not take it back.
+    pub is_refused: bool,
 }
 
 impl Alarms {

@@ -24,7 +24,7 @@ use crate::frontend;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
 use crate::member::{ServerError, notes};
-use crate::replica::HealingSettings;
+use crate::replica::{HealingSettings, Survivors};
 use crate::storage::DataDir;
 use crate::system::supervisor::{self, Supervisor};
 use crate::tls::{Listener, TlsPort};
@@ -52,14 +52,14 @@ const TUNNELS_QUEUED_MAX: usize = 64;
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// Why a member is started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// It runs as its data and its settings say.
     Run,
     /// Its cluster is full, so the daemon first forwards its clients until it has a place.
     Forward,
     /// It continues without the other members. This order is never stored, so it cannot act twice.
-    Recover,
+    Recover(Survivors),
 }
 
 impl Server {
@@ -135,6 +135,7 @@ impl Server {
         let is_newcomer = config.can_join_by_itself() && (way == Way::Seek || is_full);
         let answering = is_newcomer.then(|| newcomer::serve(machine, &config, &ports.peers)).transpose()?;
         if let Some((forwarder, agent)) = forwarder.zip(agent.as_ref()) {
+            follow::finish(&config.data_dir())?;
             let until_served = forwarder.await_place(agent, handle.clone(), &phase).await?;
             tasks.spawn_until_stopped(until_served);
         }
@@ -149,7 +150,9 @@ impl Server {
         };
         let (data_dir, member) = open_data(way, opening, &mut tasks).await?;
         drop(answering);
-        handle.set_leftovers(Leftovers { has_flag, lost_writes: follow::finish(&config.data_dir())? });
+        let lost_writes = follow::finish(&config.data_dir())?;
+        handle.set_leftovers(Leftovers { has_flag, lost_writes });
+        tasks.spawn_until_stopped(follow::forget_deleted(config.data_dir(), handle.clone()));
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
@@ -345,10 +348,10 @@ async fn open_data(
     tasks: &mut Tasks<'_>,
 ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
     let is_restart = matches!(way, Way::Resume | Way::ForceNewCluster);
+    let order =
+        if let Purpose::Recover(survivors) = &purpose { Some(Order::Command(survivors)) } else { None };
     let (member, data_dir) = match (way, locked) {
-        (_, Some(dir)) if purpose == Purpose::Recover => {
-            (bootstrap::reopen(config, &dir, Some(Order::Command))?, dir)
-        }
+        (_, Some(dir)) if order.is_some() => (bootstrap::reopen(config, &dir, order)?, dir),
         (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, None)?, dir),
         (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, Some(Order::Flag))?, dir),
         (Way::Restore(file), Some(dir)) => (restore_in_place(config, &dir, &file)?, dir),
@@ -475,6 +478,8 @@ fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConfig {
     let mut transport =
         TransportConfig::new(tls.members.clone(), tls.secret_for_calls.clone(), config.election_timeout);
     transport.snapshot_bytes = transport.snapshot_bytes.max(memory::available(config));
+    let listed = config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone());
+    transport.configured_urls = listed.chain(config.peer_urls_to_ask()).collect();
     transport
 }
 

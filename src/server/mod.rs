@@ -37,6 +37,8 @@ pub use recover::{RecoverError, RecoveryPlan};
 pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]
+pub(crate) use start::follow::way_back;
+#[cfg(feature = "server")]
 pub(crate) use start::numbers::renumbering_warning;
 #[cfg(feature = "server")]
 pub(crate) use start::restore::{Numbers, RestoreOptions, restore_with};

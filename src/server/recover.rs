@@ -3,7 +3,8 @@
 use super::error::StartError;
 use super::launch::Purpose;
 use super::running::Server;
-use crate::replica::Survivors;
+use super::start::follow::way_back;
+use crate::replica::{Obstacle, Survivors};
 use futures_util::future::BoxFuture;
 use std::fmt;
 
@@ -13,6 +14,10 @@ pub struct RecoveryPlan {
     name: String,
     survivors: Survivors,
     heals: bool,
+    /// The value of `--newcomers` that the other machines need, if the present one refuses them.
+    needed_newcomers: Option<&'static str>,
+    /// The peer URL of this member, if new machines look for their cluster only at machines that are missing.
+    unlisted_url: Option<String>,
 }
 
 /// The reason why [`Server::plan_recovery`] or [`Server::recover`] has failed.
@@ -33,11 +38,15 @@ impl RecoveryPlan {
     pub fn missing(&self) -> &[String] {
         &self.survivors.missing
     }
+
+    pub(super) fn purpose(&self) -> Purpose {
+        Purpose::Recover(self.survivors.clone())
+    }
 }
 
 impl fmt::Display for RecoveryPlan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, survivors: Survivors { last, missing, answering }, heals } = self;
+        let Self { name, survivors: Survivors { last, missing, answering, .. }, heals, .. } = self;
         let list = |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         writeln!(out, "{name} would continue alone, with its log up to entry {last}.")?;
         writeln!(out, "Other members that answer: {}.", list(answering))?;
@@ -47,10 +56,23 @@ impl fmt::Display for RecoveryPlan {
             "Writes that only the missing members have stored are lost, even if they were acknowledged."
         )?;
         writeln!(out, "If the missing members still run elsewhere, there will be two clusters.")?;
-        if *heals {
-            write!(out, "Each member that reaches {name} moves its data aside, and joins it.")
-        } else {
-            write!(out, "Each member that reaches {name} stops. You must add those machines again.")
+        if !heals {
+            return write!(out, "Each member that reaches {name} stops. You must add those machines again.");
+        }
+        if let Some(url) = &self.unlisted_url {
+            writeln!(
+                out,
+                "No machine of the list answers. Until one of them runs again, other new machines need ETCD_PEERS={url}."
+            )?;
+        }
+        write!(out, "Each member that reaches {name} moves its data aside, ")?;
+        match self.needed_newcomers {
+            None => write!(out, "and joins it."),
+            Some(rule) => write!(
+                out,
+                "but the cluster admits no newcomers.\nAfter the recovery, run `quorate healing --newcomers {rule}` as \
+                 root, and set it back when all have joined."
+            ),
         }
     }
 }
@@ -102,9 +124,32 @@ impl Server {
         Box::pin(async move {
             let refused = |reason: &dyn fmt::Display| RecoverError::Refused(reason.to_string());
             let assessed = self.handle.assess_recovery().await.map_err(|error| refused(&error))?;
-            let survivors = assessed.map_err(|obstacle| refused(&obstacle))?;
-            Ok(RecoveryPlan { name: self.config.name.clone(), survivors, heals: self.rejoins_by_itself() })
+            match assessed {
+                Ok(survivors) => Ok(self.plan_for(survivors)),
+                Err(obstacle @ Obstacle::NoData) => {
+                    Err(refused(&format!("{obstacle}{}", way_back(&self.config.data_dir()))))
+                }
+                Err(obstacle) => Err(refused(&obstacle)),
+            }
         })
+    }
+
+    fn plan_for(&self, survivors: Survivors) -> RecoveryPlan {
+        let (config, summary) = (&self.config, self.handle.summary());
+        let (healing, is_certified) = (summary.healing_settings(), config.checks_peer_certificates());
+        let refusal = healing.check_token_suffices(summary.auth.enabled, is_certified).err();
+        let own_urls = config.own_peer_urls();
+        let mut listed = config.initial_cluster.iter().flat_map(|it| &it.peer_urls).map(ToString::to_string);
+        let list_is_missing = config.has_list_for_token()
+            && !listed.any(|url| own_urls.contains(&url) || survivors.answering_urls.contains(&url));
+        RecoveryPlan {
+            name: config.name.clone(),
+            survivors,
+            heals: healing.is_on && config.can_join_by_itself(),
+            needed_newcomers: refusal
+                .map(|_| if summary.auth.enabled && !is_certified { "open" } else { "guarded" }),
+            unlisted_url: own_urls.into_iter().next().filter(|_| list_is_missing),
+        }
     }
 
     /// Fails unless a new survey gives the same plan.
@@ -115,18 +160,13 @@ impl Server {
         Err(RecoverError::Refused("the members or the log have changed meanwhile: begin again".to_owned()))
     }
 
-    /// Whether the machines of this cluster join it without an operator.
-    pub(super) fn rejoins_by_itself(&self) -> bool {
-        self.handle.summary().healing_settings().is_on && self.config.can_join_by_itself()
-    }
-
     fn restart_alone<'a>(&'a mut self, plan: &'a RecoveryPlan) -> BoxFuture<'a, Result<(), RecoverError>> {
         Box::pin(async move {
             self.check_plan(plan).await?;
             self.releases.send_replace(true);
             // If the member has failed meanwhile, the start finds out whether its data is usable.
             _ = self.stop_at_once().await;
-            *self = Self::start_on_thread((*self.config).clone(), Purpose::Recover).await?;
+            *self = Self::start_on_thread((*self.config).clone(), plan.purpose()).await?;
             Ok(())
         })
     }

@@ -3,6 +3,7 @@
 use super::cli::failure::print_stderr;
 use super::tool::{Failure, Tool, confirm, print};
 use crate::server::orders::{Answer, Mailbox, Order};
+use crate::server::way_back;
 use crate::storage;
 use crate::text::printable;
 use crate::text::setting::Audience;
@@ -71,8 +72,9 @@ impl Args {
         storage::inspect(&dir, None, Audience::Operator)?;
         if !storage::has_member(&dir) {
             return Err(format!(
-                "{} has no member: name the data directory, or choose another machine",
-                dir.display()
+                "{} has no member: name the data directory, or choose another machine{}",
+                dir.display(),
+                way_back(&dir)
             )
             .into());
         }

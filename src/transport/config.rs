@@ -1,5 +1,6 @@
 //! Settings of the transport. The defaults suit members in one data centre or region.
 
+use crate::net::url::HttpUrl;
 use crate::tls::{TlsPort, Tunnel};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ pub struct TransportConfig {
     pub secret: Option<Arc<TlsPort>>,
     /// Gets the clients that forwarders pass to this port.
     pub tunnels: Option<mpsc::Sender<Tunnel>>,
+    /// The peer URLs in the settings of this member. Members that it does not list may run there.
+    pub configured_urls: Vec<HttpUrl>,
     /// Earlier incarnations of this member, whose data the operator has discarded with `quorate swap back`.
     /// A peer that knows this member by one of them has that data too, so its reports and calls prove nothing.
     pub retired_incarnations: BTreeSet<u64>,
@@ -104,6 +107,7 @@ impl Default for TransportConfig {
             tls: None,
             secret: None,
             tunnels: None,
+            configured_urls: Vec::new(),
             retired_incarnations: BTreeSet::new(),
             renewal_interval: Duration::from_secs(3600),
             reload_delay: Duration::from_secs(10),

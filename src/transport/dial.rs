@@ -22,13 +22,14 @@ use super::config::TransportConfig;
 use super::handshake::{self, status_text};
 use super::keys::{Challenge, Purpose, signer};
 use super::logging::{error_text, one_line};
+use super::recovery_proofs;
 use super::shared::{Shared, lock};
 use crate::net::resolver;
 use crate::net::tcp;
 use crate::net::unix_socket;
 use crate::net::url::HttpUrl;
 use crate::proto::peer::peer_client::PeerClient;
-use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
+use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity, UNLISTED};
 use crate::proto::state::Member;
 use crate::tls::{SecureStream, TlsPort};
 
@@ -68,11 +69,24 @@ pub(super) async fn connect(
     url: &str,
     report: bool,
 ) -> Result<MemberConnection, String> {
+    let found = identify(shared, to, url, None, report).await?;
+    check_member(shared, to, report, &found).map_err(|reason| format!("{url}: {reason}"))?;
+    Ok(found)
+}
+
+/// Like [`connect`], but accepts whoever answers. `address` is one of those that the host of `url` has.
+pub(super) async fn identify(
+    shared: &Shared,
+    to: u64,
+    url: &str,
+    address: Option<SocketAddr>,
+    report: bool,
+) -> Result<MemberConnection, String> {
     let (started, extra) = (Instant::now(), lock(&shared.extra_time).for_peer(to));
     let attempt = async {
         let channel =
-            dial(url, &shared.config, extra).await.map_err(|DialError { reason, is_refused }| {
-                if is_refused {
+            dial(url, address, &shared.config, extra).await.map_err(|DialError { reason, is_refused }| {
+                if is_refused && to != UNLISTED {
                     shared.inbox.port_closed(to);
                 }
                 reason
@@ -89,7 +103,7 @@ pub(super) async fn connect(
         };
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answer = client.identify(question).await.map_err(|status| no_answer(&status))?.into_inner();
-        let (identity, incarnation) = verify(shared, to, report, &challenge, &answer)?;
+        let (identity, incarnation) = check_signatures(shared, &challenge, &answer)?;
         let handshake = handshake::write(&shared.identity, to, &identity.connection);
         Ok(MemberConnection { channel, url: url.to_owned(), incarnation, identity, handshake })
     };
@@ -112,22 +126,33 @@ fn no_answer(status: &Status) -> String {
     format!("{}{hint}", status_text(status))
 }
 
-/// Checks that an answer comes from a member, and from the data directory that the cluster knows.
-fn verify(
+/// Returns the signed answer to this challenge, and the fingerprint of its key.
+fn check_signatures(
     shared: &Shared,
-    to: u64,
-    for_report: bool,
     challenge: &Challenge,
     answer: &IdentifyResponse,
 ) -> Result<(Identity, u64), String> {
     let IdentifyResponse { identity: signed, public_key, signature } = answer;
     let incarnation = signer(Purpose::Identify, public_key, signed, signature);
     let incarnation = incarnation.ok_or("the answer has no valid signature")?;
-    let identity = Identity::decode(signed.clone()).map_err(|error| error.to_string())?;
-    let own = &shared.identity;
-    if identity.asker != own.member_id || identity.challenge != challenge[..] {
+    let mut identity = Identity::decode(signed.clone()).map_err(|error| error.to_string())?;
+    if identity.asker != shared.identity.member_id || identity.challenge != challenge[..] {
         return Err("the answer is for another question".to_owned());
     }
+    if let Some(recoveries) = identity.report.as_mut().and_then(|report| report.recoveries.as_mut()) {
+        recovery_proofs::drop_invalid(recoveries);
+    }
+    Ok((identity, incarnation))
+}
+
+/// Checks that an answer comes from a member, and from the data directory that the cluster knows.
+pub(super) fn check_member(
+    shared: &Shared,
+    to: u64,
+    for_report: bool,
+    found: &MemberConnection,
+) -> Result<(), String> {
+    let (own, identity, incarnation) = (&shared.identity, &found.identity, found.incarnation);
     let known = shared.inbox.known_incarnation(to);
     let membership = identity.report.as_ref().and_then(|report| report.membership.as_ref());
     // A wiped member lists the founders. If one of them was replaced at the same address, its successor
@@ -162,7 +187,7 @@ fn verify(
         shared.inbox.replaced(to, members.any(|member| (member.id, member.incarnation) == (to, incarnation)));
         return Err(format!("member {to:x} has another data directory than the one that the cluster knows"));
     }
-    Ok((identity, incarnation))
+    Ok(())
 }
 
 /// Why there is no connection.
@@ -179,11 +204,17 @@ impl From<String> for DialError {
     }
 }
 
-/// Connects to `http://host:port`, `https://host:port` or a Unix socket. Resolves the host name each time.
+/// Connects to `http://host:port`, `https://host:port` or a Unix socket. Resolves the host name each time, unless
+/// it gets an `address`.
 ///
 /// Only the TLS handshake gets the `extra` time. A busy host accepts a TCP connection at once, and
 /// a longer wait for one would delay the reconnection after a partition.
-pub(super) async fn dial(url: &str, config: &TransportConfig, extra: Duration) -> Result<Channel, DialError> {
+pub(super) async fn dial(
+    url: &str,
+    address: Option<SocketAddr>,
+    config: &TransportConfig,
+    extra: Duration,
+) -> Result<Channel, DialError> {
     let (path, target) = HttpUrl::socket_of(url).unzip();
     let target = target.map_or_else(|| url.to_owned(), String::from);
     let endpoint = Endpoint::from_shared(target).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
@@ -194,9 +225,10 @@ pub(super) async fn dial(url: &str, config: &TransportConfig, extra: Duration) -
         .keep_alive_while_idle(true);
     let scheme = endpoint.uri().scheme_str();
     let tls = if scheme == Some("https") { &config.tls } else { &config.secret };
-    let place = match path {
-        Some(path) => Place::Socket(path),
-        None => Place::resolve(endpoint.uri(), config.connect_timeout).await?,
+    let place = match (path, address) {
+        (Some(path), _) => Place::Socket(path),
+        (None, Some(address)) => Place::Addresses(vec![address]),
+        (None, None) => Place::resolve(endpoint.uri(), config.connect_timeout).await?,
     };
     let connected = match (scheme, tls) {
         (Some("http"), None) => {

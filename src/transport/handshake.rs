@@ -27,6 +27,9 @@ const DATA_KEY: [&str; 2] = ["quorate-public-key-bin", "quorate-signature-bin"];
 /// The same for the key of the caller's process.
 const PROCESS_KEY: [&str; 2] = ["quorate-process-key-bin", "quorate-process-signature-bin"];
 
+/// How all releases end the refusal of a removed member.
+pub(crate) const REMOVED: &str = "it was removed from this cluster";
+
 /// The longest version text, in characters.
 const VERSION_CHARS_MAX: usize = 64;
 

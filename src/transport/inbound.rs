@@ -239,7 +239,10 @@ impl peer_server::Peer for Service {
         if cluster == identity.cluster_id && !disputed.is_empty() {
             inbox.disputes(asker, disputed);
         }
-        let report = if report { inbox.report().await.ok() } else { None };
+        let mut report = if report { inbox.report().await.ok() } else { None };
+        if let Some(recoveries) = report.as_mut().and_then(|report| report.recoveries.as_mut()) {
+            super::recovery_proofs::sign(recoveries, &identity.key, identity.member_id, &identity.peer_urls);
+        }
         Ok(Response::new(identity.key.sign_identity(&Identity {
             cluster: identity.cluster_id,
             member: identity.member_id,

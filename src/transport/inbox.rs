@@ -109,6 +109,10 @@ pub trait Inbox: Send + Sync + 'static {
     /// An unverified caller or peer contradicted this member's data, for example because this
     /// member was removed.
     fn unverified_claim(&self);
+    /// A peer has refused this member, because its cluster has removed it.
+    fn refused_as_removed(&self) {
+        self.unverified_claim();
+    }
     /// A caller looks for this member with another data directory, or has no recorded key. `incarnation` is
     /// the one that it expects, or 0. `verified` means that it has a certificate from the authority of the
     /// members; nothing else about it is verified.

@@ -12,11 +12,12 @@ use crate::proto::peer::{IdentifyResponse, Identity};
 /// Random bytes that a member signs to prove that it has its key now.
 pub(super) type Challenge = [u8; 16];
 
-/// What a signature is for. It is not valid for the other purpose.
+/// What a signature is for. It is not valid for another purpose.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Identify,
     Call,
+    Recovery,
 }
 
 impl Purpose {
@@ -24,6 +25,7 @@ impl Purpose {
         let prefix: &[u8] = match self {
             Self::Identify => b"quorate identify\n",
             Self::Call => b"quorate call\n",
+            Self::Recovery => b"quorate recovery\n",
         };
         [prefix, content].concat()
     }

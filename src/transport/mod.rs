@@ -100,11 +100,13 @@ mod outbox;
 mod peer;
 mod peers;
 mod queue;
+mod recovery_proofs;
 mod serve;
 mod shared;
 mod snapshot;
 mod stats;
 mod status;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -112,20 +114,18 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, Response};
 use axum::middleware::from_fn_with_state;
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub use config::TransportConfig;
+pub(crate) use handshake::REMOVED;
 pub use handshake::write as sign_request;
 pub use inbox::{
     ClaimedIdentity, Inbox, Outgoing, PeerIdentity, SnapshotRecords, SnapshotSink, SnapshotSource,
@@ -135,6 +135,7 @@ pub(crate) use serve::Certified;
 pub use stats::{PeerStats, RoundTrips};
 pub use status::StatusAnswer;
 pub(crate) use status::{REQUEST_PREFIX, STATUS_PATH};
+pub use survey::Survey;
 
 use crate::proto::peer::Report;
 use crate::proto::peer::peer_server::PeerServer;
@@ -150,10 +151,6 @@ use snapshot::sender::SnapshotSender;
 
 /// The largest request that is not a stream, in bytes.
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;
-
-/// How long [`Transport::request_reports`] waits for all peers before it passes on the first
-/// reports. A peer that is down may take seconds to time out.
-const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Upper bound of the size of a frame or chunk without its largest message, in bytes.
 const MESSAGE_OVERHEAD: usize = 4096;
@@ -334,37 +331,19 @@ impl Transport {
         peers.values().filter(|peer| !peer.demand.is_optional()).map(|peer| (peer.id, peer.stats())).collect()
     }
 
-    /// Asks these peers, at their listed addresses, for their view of the cluster.
+    /// Asks peers for their view of the cluster.
     ///
-    /// Calls `on_reports` when all peers have answered or failed. If that takes longer than 250 ms,
-    /// also calls it at that time, with the reports that have arrived. Its second argument is true in
-    /// the last call.
+    /// Calls `on_reports` when all have answered or failed. If that takes longer than 250 ms, also calls it
+    /// at that time, and after each later report about a recovery. Its second argument is true in the last call.
     pub fn request_reports(
         &self,
-        asked: BTreeSet<u64>,
+        asked: &Survey,
         on_reports: impl Fn(Vec<(u64, Report)>, bool) + Send + 'static,
     ) {
-        let peers = self.0.peers.current().clone();
-        self.0.runtime.spawn(supervisor::task("survey", async move {
-            let answers = asked.iter().filter_map(|id| peers.get(id)).map(|peer| async {
-                let answer = peer.verifier.report().await;
-                answer.ok().and_then(|answer| answer.identity.report).map(|report| (peer.id, report))
-            });
-            let mut answers: FuturesUnordered<_> = answers.collect();
-            let mut reports = Vec::new();
-            let all = async {
-                while let Some(answer) = answers.next().await {
-                    reports.extend(answer);
-                }
-            };
-            if timeout(FIRST_REPORTS_TIMEOUT, all).await.is_err() {
-                on_reports(reports.clone(), false);
-                while let Some(answer) = answers.next().await {
-                    reports.extend(answer);
-                }
-            }
-            on_reports(reports, true);
-        }));
+        let current = self.0.peers.current();
+        let peers = asked.members.iter().filter_map(|id| current.get(id).cloned()).collect();
+        let survey = survey::run(self.0.shared.clone(), peers, asked.asks_settings, on_reports);
+        self.0.runtime.spawn(supervisor::task("survey", survey));
     }
 
     /// Sends the queued messages, closes all connections, and frees the ports. Aborts the remaining

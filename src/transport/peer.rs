@@ -356,7 +356,9 @@ impl Peer {
     /// Tells the inbox if the peer refused this member. This member may have been removed without
     /// knowing it.
     fn report_refusal(&self, status: &Status) {
-        if handshake::is_refusal(status) {
+        if status.message().ends_with(handshake::REMOVED) {
+            self.shared.inbox.refused_as_removed();
+        } else if handshake::is_refusal(status) {
             self.shared.inbox.unverified_claim();
         }
     }

@@ -89,6 +89,13 @@ impl Verifier {
         if self.has_key() { addresses.all() } else { addresses.listed.clone() }
     }
 
+    /// Returns the listed URLs, and the other ones.
+    pub(super) fn urls_by_source(&self) -> (Vec<String>, Vec<String>) {
+        // A statement of its own releases the lock, which `urls` takes again.
+        let listed = self.addresses.borrow().listed.clone();
+        self.urls().into_iter().partition(|url| listed.contains(url))
+    }
+
     /// Returns whether the cluster has recorded the key of the peer.
     fn has_key(&self) -> bool {
         self.shared.inbox.known_incarnation(self.peer) != 0
@@ -183,27 +190,6 @@ impl Verifier {
         let found =
             found.map_err(|error| format!("{reason}, nor at the one that the caller names ({error})"))?;
         self.addresses.send_modify(|addresses| addresses.moved_to = named);
-        Ok(found)
-    }
-
-    /// Asks the peer for its view of the cluster, wherever it answers. A recovery counts only at a listed address,
-    /// because an operator may rehearse one on a copy of the data directory.
-    ///
-    /// # Errors
-    /// The reason why it does not answer.
-    pub(super) async fn report(&self) -> Result<MemberConnection, String> {
-        // A statement of its own releases the lock, which `urls` takes again.
-        let listed = self.addresses.borrow().listed.clone();
-        let others: Vec<_> = self.urls().into_iter().filter(|url| !listed.contains(url)).collect();
-        let reason = match self.ask(&listed, true).await {
-            Ok(found) => return Ok(found),
-            Err(reason) => reason,
-        };
-        let mut found = self.ask(&others, true).await.map_err(|_| reason)?;
-        if let Some(recoveries) = found.identity.report.as_mut().and_then(|report| report.recoveries.as_mut())
-        {
-            recoveries.own.iter_mut().for_each(|recovery| recovery.invites = false);
-        }
         Ok(found)
     }
 

@@ -21,6 +21,8 @@ pub struct Door<'a> {
     pub lineage: Lineage,
     /// The members of the cluster.
     pub members: &'a BTreeMap<u64, MemberInfo>,
+    /// The ids that an operator or a recovery has removed.
+    pub removed: &'a BTreeSet<u64>,
     /// `None` until the cluster has settings for self-healing.
     pub healing: Option<Healing>,
     /// The command version that a newcomer must support.
@@ -124,7 +126,7 @@ impl Door<'_> {
             cluster: self.cluster,
             heals: self.settings().is_on,
             members: self.members.iter().map(member).collect(),
-            is_unwell: !self.is_current || self.is_unfit || self.is_split,
+            is_unwell: !self.is_current || self.is_unfit,
             offers_place: self.is_current
                 && matches!(verdict, Verdict::Full { .. })
                 && self.has_room(request),
@@ -193,7 +195,11 @@ impl Door<'_> {
             let is_same = [0, incarnation].contains(&info.incarnation);
             return Some(if is_same { Verdict::Admitted { id } } else { Verdict::Replaced { id } });
         }
-        if self.is_split {
+        // Even in a full cluster: as a forwarder, the machine would keep this member, and start it again later.
+        if incarnation != 0 && self.removed.contains(&id) {
+            return Some(self.refusal(&ChangeError::Removed));
+        }
+        if self.is_split || self.outlook.is_some_and(|outlook| outlook.is_split) {
             return wait("it has the alarm SPLIT, and may be the outdated one of two clusters");
         }
         if self.healing.is_none() {

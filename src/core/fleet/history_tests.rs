@@ -1,14 +1,15 @@
 //! How machines and members with different histories treat each other.
 
 use crate::fleet::*;
-use crate::replica::{Founding, Healing, Lineage, LogPosition, MemberInfo};
-use std::collections::BTreeMap;
+use crate::replica::{Founding, Healing, Lineage, LogPosition, MemberInfo, Outlook};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const CLUSTER: u64 = 7;
 const FIRST: Founding = Founding { value: 1, after_index: 4, after_term: 2, is_recovery: false };
 const SECOND: Founding = Founding { value: 2, ..FIRST };
 const RECOVERY: Founding = Founding { value: 3, after_index: 90, after_term: 2, is_recovery: true };
+static NONE_REMOVED: BTreeSet<u64> = BTreeSet::new();
 
 fn at(foundings: &[Founding], index: u64, term: u64) -> Lineage {
     Lineage::new(foundings, LogPosition { index, term })
@@ -24,6 +25,7 @@ fn door(members: &BTreeMap<u64, MemberInfo>, lineage: Lineage, is_current: bool)
         id: 1,
         lineage,
         members,
+        removed: &NONE_REMOVED,
         healing: Some(Healing { is_on: true, ..Healing::off(3) }),
         enabled_version: 0,
         has_users: false,
@@ -61,6 +63,29 @@ fn a_cluster_admits_only_data_of_its_own_history() {
         let judgement = format!("{:?}", door.judge(&request));
         assert!(judgement.starts_with(expected), "{judgement} for {request:?}");
         assert_eq!(door.answer_at_once(&request).is_some(), expected != "Propose", "{request:?}");
+    }
+}
+
+#[test]
+fn a_full_cluster_tells_a_member_that_it_was_removed() {
+    let (members, removed) = (BTreeMap::new(), BTreeSet::from([9]));
+    let healing = Some(Healing { members_max: 0, ..Healing::off(3) });
+    let door = Door { removed: &removed, healing, ..door(&members, Lineage::default(), true) };
+    let [removed, dropped] = [9, 8].map(|id| JoinRequest { id, incarnation: 1, ..request() });
+    assert!(matches!(door.answer_at_once(&dropped), Some(Verdict::Full { .. })));
+    assert_eq!(door.answer_at_once(&removed), None);
+    assert!(matches!(door.judge(&removed), Judgement::Answer(Verdict::Refused { .. })));
+}
+
+#[test]
+fn during_a_split_a_member_admits_nobody_but_stays_well() {
+    let (members, of_leader) = (BTreeMap::new(), Outlook { is_split: true, ..Outlook::default() });
+    for (is_split, outlook) in [(true, None), (false, Some(&of_leader))] {
+        let door = Door { outlook, is_split, ..door(&members, Lineage::default(), true) };
+        let Judgement::Answer(wait @ Verdict::Wait { .. }) = door.judge(&request()) else {
+            panic!("it admits the machine")
+        };
+        assert!(!door.answer(&request(), wait).is_unwell);
     }
 }
 

@@ -19,8 +19,10 @@ pub(super) struct Knowledge {
     pub(super) only_joins: bool,
     /// The peer URLs in the last good list of the members.
     member_urls: Vec<String>,
-    /// The peer URLs to which the token last led.
+    /// The peer URLs to which the token, or a caller, last led.
     token_urls: Vec<String>,
+    /// The peer URLs of a leader that has called this machine, and when it last did.
+    pub(super) caller: Option<(Vec<String>, Duration)>,
     /// A member has proved that `request.cluster` runs. A token of another cluster no longer counts.
     pub(super) has_met_cluster: bool,
     /// It lasts once per process, whether that begins as a member or as a forwarder.
@@ -39,6 +41,7 @@ impl Knowledge {
             only_joins: false,
             member_urls: Vec::new(),
             token_urls: Vec::new(),
+            caller: None,
             has_met_cluster: false,
             probation: Probation::default(),
             problem: String::new(),
@@ -75,6 +78,13 @@ impl Knowledge {
 
     pub(super) fn learn_members(&mut self, urls: Vec<String>) {
         self.member_urls = urls;
+    }
+
+    /// Only if no member answers, because the caller may be a copy on which an operator rehearses a recovery.
+    pub(super) fn learn_caller(&mut self) {
+        if let Some((urls, _)) = &self.caller {
+            self.token_urls.clone_from(urls);
+        }
     }
 
     pub(super) fn learn_token(&mut self, owner: &TokenOwner) {

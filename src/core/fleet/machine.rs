@@ -11,6 +11,9 @@ use super::steps::{Action, Event, NoAnswer, Settings};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// A machine forgets a caller after this many election timeouts, so that an operator can stop that cluster.
+const CALLER_TIMEOUTS: u32 = 15;
+
 /// The decisions of one process with a discovery token or a list.
 ///
 /// The caller begins with [`Self::seek`] or [`Self::resume`]. Then it carries out one [`Action`] at a time, and passes
@@ -64,6 +67,12 @@ impl Machine {
         self.knowledge.learn_members(peer_urls);
     }
 
+    /// A leader with the same list and secret has called. The machine founds no cluster, and asks that leader if
+    /// no other member answers.
+    pub fn on_called(&mut self, now: Duration, peer_urls: Vec<String>) {
+        self.knowledge.caller = Some((peer_urls, now));
+    }
+
     /// Begins to look for the cluster, because the data directory is empty. `request` has a random id, and
     /// `founder_id` is the id that the machine has as a founder.
     pub fn seek(&mut self, now: Duration, mut request: JoinRequest, founder_id: u64) -> Action {
@@ -92,6 +101,8 @@ impl Machine {
 
     /// Takes the result of the last action, and returns the next one.
     pub fn step(&mut self, now: Duration, event: Event) -> Action {
+        let remembered = self.knowledge.timeouts(CALLER_TIMEOUTS);
+        self.knowledge.caller.take_if(|(_, called_at)| now > *called_at + remembered);
         // Only a member can raise the alarm. The other roles must just learn nothing from another cluster.
         let event = match event {
             Event::Answered { url, answer, .. }

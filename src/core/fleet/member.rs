@@ -2,7 +2,7 @@
 //! members that it knows. It keeps its id and its data.
 //!
 //! A leader asks too, but only the machines of its list or token that do not follow it. If they have formed a
-//! second cluster, the two would otherwise never meet.
+//! second cluster, the two would otherwise never meet. If they are empty, they learn where the cluster runs.
 
 use super::knowledge::Knowledge;
 use super::protocol::{JoinAnswer, JoinRequest, Verdict};
@@ -16,6 +16,9 @@ const LOST_TIMEOUTS: u32 = 3;
 
 /// A leader looks for a second cluster once in this many election timeouts. The alarm lasts for twice as long.
 const SEARCH_TIMEOUTS: u32 = 5;
+
+/// The same, if no machine of its list follows it. They may start empty, and wait only briefly for its call.
+const CALL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) const FOREIGN: &str = "its data belongs to another cluster with the same token or list. It keeps its data: \
     see SPLIT in deploy/repair.md";
@@ -33,10 +36,14 @@ pub(super) struct Member {
     undecided: Option<Box<JoinAnswer>>,
     /// When it last looked for a second cluster.
     searched_at: Duration,
+    /// Whether its process was frozen since then.
+    was_frozen: bool,
     /// When its last action began.
     acted_at: Duration,
     /// While it searches: the peer URLs of its followers.
     followers: Option<Vec<String>>,
+    /// The members of the second cluster in its last search. Their leader must get the alarm too.
+    foreign_urls: Vec<String>,
     /// Whether its cluster has ever given it a decision, which needs a quorum.
     pub(super) has_seen_quorum: bool,
 }
@@ -50,7 +57,7 @@ impl Member {
         // A leader whose process was frozen must first find out whether it still leads.
         let action_began = std::mem::replace(&mut self.acted_at, now);
         if matches!(event, Event::Woke(_)) && now > action_began + known.timeouts(LOST_TIMEOUTS) {
-            self.searched_at = now;
+            (self.searched_at, self.was_frozen) = (now, self.began_at.is_some());
         }
         if let Event::Answered { url, answer, .. } = &event
             && let Verdict::Foreign { member } = answer.verdict
@@ -58,6 +65,7 @@ impl Member {
             if self.followers.take().is_none() {
                 known.problem = format!("this member has asked {url}, but {FOREIGN}");
             }
+            self.foreign_urls = answer.peer_urls();
             return Action::ReportSplit(member);
         }
         if self.followers.is_some() {
@@ -91,6 +99,7 @@ impl Member {
     /// Continues the search for a second cluster, which begins with the token.
     fn search(&mut self, known: &Knowledge, event: Event) -> Action {
         let mut urls = known.urls();
+        urls.append(&mut self.foreign_urls);
         match event {
             // The token may belong to a cluster with another id.
             Event::Token(Ok(Token::Owned(owner))) => urls.extend(owner.peer_urls()),
@@ -104,7 +113,7 @@ impl Member {
         urls.dedup();
         if urls.is_empty() {
             self.followers = None;
-            return Self::pause(known);
+            return Action::Pause(CALL_INTERVAL.min(known.timeouts(1) / 2));
         }
         let request = JoinRequest { only_checks: true, leads: true, ..known.request.clone() };
         let limit = Some(known.timeouts(LOST_TIMEOUTS));
@@ -116,13 +125,17 @@ impl Member {
             known.probation.end();
         }
         known.request.lineage = own.lineage;
-        if own.followers.is_some() && now >= self.searched_at + known.timeouts(SEARCH_TIMEOUTS) {
-            (self.searched_at, self.followers) = (now, own.followers);
+        let (lost_after, began_at) = (known.timeouts(LOST_TIMEOUTS), *self.began_at.get_or_insert(now));
+        let has_left_list =
+            !known.list.is_empty() && !own.followers.iter().flatten().any(|url| known.list.contains(url));
+        let interval =
+            if has_left_list && !self.was_frozen { CALL_INTERVAL } else { known.timeouts(SEARCH_TIMEOUTS) };
+        if own.followers.is_some() && now >= self.searched_at + interval {
+            (self.searched_at, self.was_frozen, self.followers) = (now, false, own.followers);
             known.learn_members(own.peer_urls);
             return Action::ReadToken { is_needed: false };
         }
 
-        let (lost_after, began_at) = (known.timeouts(LOST_TIMEOUTS), *self.began_at.get_or_insert(now));
         if own.leader_contact.map_or(now < began_at + known.timeouts(1), |age| age < lost_after) {
             known.problem.clear();
             return Self::pause(known);
@@ -173,6 +186,7 @@ impl Member {
             Verdict::Admitted { .. } | Verdict::Wait { .. } if is_listed => {
                 Action::Introduce(answer.member_infos())
             }
+            Verdict::Refused { .. } if !is_listed => Action::ReportRefusal,
             _ => Self::pause(known),
         }
     }

@@ -7,7 +7,7 @@
 //! | --- | --- | --- |
 //! | has no data | a token that lacks founders, and no member at any address that it knows | a founder |
 //! | has no data | itself among the founders of a token, and no sign that the cluster has formed | a founder |
-//! | has no data | itself on its list, and all others say that they have no cluster, and the same list | a founder |
+//! | has no data | itself on its list, all others empty and with the same list, and no leader that calls it | a founder |
 //! | has no data | a member that admits it | a newcomer, and then a member |
 //! | has no data | a full cluster | a forwarder, after its [probation](crate::replica::Probation) |
 //! | has no data | no member, although it knows that the cluster has formed | nothing: it gives up |

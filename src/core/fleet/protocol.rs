@@ -144,6 +144,12 @@ impl JoinAnswer {
         !matches!(self.verdict, Verdict::Wait { .. })
     }
 
+    /// Whether the member belongs to a second cluster.
+    #[must_use]
+    pub fn is_foreign(&self) -> bool {
+        matches!(self.verdict, Verdict::Foreign { .. })
+    }
+
     /// The members in the form of the replicated state.
     #[must_use]
     pub fn member_infos(&self) -> BTreeMap<u64, MemberInfo> {

@@ -3,6 +3,7 @@
 //!
 //! A list cannot show that its cluster has formed, and a silent machine may have the data. So with a list, the
 //! machine founds only if all others have said that they have no cluster, or if a working member still awaits it.
+//! The cluster may also have moved to machines outside the list. Its leader then keeps calling the list.
 
 use super::knowledge::Knowledge;
 use super::protocol::{JoinAnswer, Verdict};
@@ -23,6 +24,10 @@ const FOUNDING_TIMEOUTS: u32 = 3;
 /// With a list, each silent round doubles that wait up to this number. Otherwise, a busy machine that always
 /// answers too late would prevent the bootstrap.
 const FOUNDING_TIMEOUTS_MAX: u32 = 12;
+
+/// When all machines of a list are empty, they wait this long for the call of a leader. That leader may still wait
+/// for a connection which it has begun while they were off.
+const CALL_WAIT: Duration = Duration::from_secs(3);
 
 const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
     certificate for members, or run `quorate healing --newcomers open` as root";
@@ -49,6 +54,8 @@ pub(super) struct Seeker {
     awaited: Awaited,
     /// See [`FOUNDING_TIMEOUTS`].
     founding_timeouts: u32,
+    /// See [`CALL_WAIT`].
+    has_awaited_call: bool,
 }
 
 /// The purpose of the present question.
@@ -74,6 +81,7 @@ impl Seeker {
             token_failure: None,
             awaited: Awaited::Place,
             founding_timeouts: FOUNDING_TIMEOUTS,
+            has_awaited_call: false,
         }
     }
 
@@ -87,7 +95,7 @@ impl Seeker {
     }
 
     pub(super) fn knows_cluster(&self, known: &Knowledge) -> bool {
-        known.has_met_cluster || known.only_joins || self.has_read_of_cluster
+        known.has_met_cluster || known.only_joins || known.caller.is_some() || self.has_read_of_cluster
     }
 
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
@@ -184,7 +192,7 @@ impl Seeker {
         };
         let missing: Vec<String> = known.list.iter().filter(is_missing).map(describe).collect();
         if missing.is_empty() {
-            return found;
+            return self.found_unless_called(known, found);
         }
         if has_silent {
             self.founding_timeouts = FOUNDING_TIMEOUTS_MAX.min(2 * self.founding_timeouts);
@@ -195,6 +203,14 @@ impl Seeker {
             missing.join(" and ")
         );
         Action::Pause(RETRY_INTERVAL)
+    }
+
+    fn found_unless_called(&mut self, known: &Knowledge, found: Action) -> Action {
+        if known.caller.is_some() {
+            return known.ask_all();
+        }
+        let has_waited = std::mem::replace(&mut self.has_awaited_call, true);
+        if has_waited || known.list.is_empty() { found } else { Action::Pause(CALL_WAIT) }
     }
 
     fn on_token(&mut self, known: &mut Knowledge, now: Duration, token: Result<Token, String>) -> Action {
@@ -229,7 +245,7 @@ impl Seeker {
     fn found_unless_formed(&mut self, known: &Knowledge, may_join_instead: bool) -> Action {
         let found = Action::Found { may_join_instead };
         if !known.knows_addresses() {
-            return found;
+            return self.found_unless_called(known, found);
         }
         self.awaited = Awaited::SignOfCluster(found);
         let limit = Some(known.timeouts(self.founding_timeouts));
@@ -281,6 +297,7 @@ impl Seeker {
     }
 
     fn on_silence(&mut self, known: &mut Knowledge, now: Duration, mut reasons: Vec<String>) -> Action {
+        known.learn_caller();
         reasons.sort_unstable();
         reasons.extend(self.token_failure.take());
         if reasons.is_empty() {
@@ -288,7 +305,7 @@ impl Seeker {
             reasons.push(format!("{source} leads to no other member"));
         }
         let reasons = reasons.join("; ");
-        if now >= self.answered_at + GIVE_UP_AFTER {
+        if now >= self.answered_at + GIVE_UP_AFTER && known.caller.is_none() {
             return Action::Quit(Refusal::NoAnswer(reasons));
         }
         known.problem = format!("waiting for an answer of the running cluster: {reasons}");

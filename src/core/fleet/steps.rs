@@ -57,6 +57,8 @@ pub enum Action {
     Introduce(BTreeMap<u64, MemberInfo>),
     /// Tell the running member that this one belongs to another founding, and report [`Event::Woke`].
     ReportSplit(u64),
+    /// Tell the running member that its cluster does not take it back, and report [`Event::Woke`].
+    ReportRefusal,
     /// Stop the member if it runs, and forward the clients. Then report [`Event::Woke`].
     Forward {
         /// The number of members of the full cluster.
@@ -73,7 +75,8 @@ pub enum Action {
 pub struct Question {
     /// The caller adds the challenge and the nonce.
     pub request: JoinRequest,
-    /// Peer URLs, to be tried in a random order until a member decides.
+    /// Peer URLs, to be tried in a random order until a member decides. A leader asks all, and prefers the answer of
+    /// a second cluster.
     pub urls: Vec<String>,
     /// Also ask the addresses that the operator has named.
     pub with_peers: bool,

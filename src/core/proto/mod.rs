@@ -14,6 +14,19 @@ pub mod peer {
     /// sends the request again.
     const REFUSED_REQUESTS_MAX: usize = 1 << 14;
 
+    /// Number of recoveries, of proofs and of disputes that a member remembers. A call has space for that many.
+    pub const RECOVERIES_MAX: usize = 16;
+
+    /// Stands for the sender of a report that is not the member that was asked. Only its proofs count.
+    pub const UNLISTED: u64 = 0;
+
+    impl Report {
+        /// Whether the sender lists this member.
+        pub fn lists(&self, id: u64) -> bool {
+            self.membership.as_ref().is_some_and(|it| it.members.iter().any(|member| member.id == id))
+        }
+    }
+
     impl LeaderStatus {
         /// Replaces an older status that was not sent yet, and takes over its refused requests.
         pub fn merge_unsent(mut self, before: Option<Self>) -> Self {

@@ -114,6 +114,28 @@ pub struct Recoveries {
     /// The ids of recoveries whose old cluster has turned out to run.
     #[prost(fixed64, repeated, tag = "2")]
     pub disputed: ::prost::alloc::vec::Vec<u64>,
+    /// The recoveries from which this member's cluster descends. Programs before 0.8.0 ignore them.
+    #[prost(message, repeated, tag = "3")]
+    pub proofs: ::prost::alloc::vec::Vec<RecoveryProof>,
+}
+/// A recovery that its member has signed, so that any other member can pass it on. The signature covers the
+/// other fields. A further field, here or in `Recovery`, must stay out of it, because older programs drop that field.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryProof {
+    #[prost(message, optional, tag = "1")]
+    pub recovery: ::core::option::Option<Recovery>,
+    /// The recovered member, and the fingerprint of its key.
+    #[prost(fixed64, tag = "2")]
+    pub member: u64,
+    #[prost(fixed64, tag = "3")]
+    pub incarnation: u64,
+    /// Where it ran when it signed. A copy of its data directory has the same key, but runs elsewhere.
+    #[prost(string, repeated, tag = "4")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub public_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub signature: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Recovery {
@@ -131,6 +153,12 @@ pub struct Recovery {
     /// Whether the other members should give way. False after `-force-new-cluster`.
     #[prost(bool, tag = "5")]
     pub invites: bool,
+    /// The cluster time of the recovery, and one peer URL of each machine for which that time stands still. See
+    /// `replica::ttl::outage`.
+    #[prost(uint64, tag = "6")]
+    pub time_ms: u64,
+    #[prost(string, repeated, tag = "7")]
+    pub awaited_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
@@ -339,6 +367,9 @@ pub struct Outlook {
     /// All members in ascending order, if a voter is missing and none of them can take its vote. Otherwise empty.
     #[prost(fixed64, repeated, tag = "3")]
     pub helpless: ::prost::alloc::vec::Vec<u64>,
+    /// The leader has just met a second cluster, so no member admits a machine.
+    #[prost(bool, tag = "4")]
+    pub is_split: bool,
 }
 /// Whether an update may stop its next machine; see `replica::health::probation`.
 #[derive(serde::Serialize, serde::Deserialize)]

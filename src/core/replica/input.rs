@@ -115,9 +115,11 @@ pub enum Input {
     /// an unknown caller is a member. The other members are asked; see
     /// [`Participation`](super::Participation).
     UnverifiedClaim,
+    /// A member that has proved its key or the token does not list this one, and does not take it back.
+    Refused,
     /// Answers of other members to [`Effect::AskMembers`](super::Effect::AskMembers).
     Reports {
-        /// By member id. Members that did not answer are missing.
+        /// By member id, or with [`UNLISTED`](super::UNLISTED). Members that did not answer are missing.
         reports: Vec<(u64, Report)>,
         /// Whether the survey has ended. If not, more members may answer.
         complete: bool,

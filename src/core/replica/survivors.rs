@@ -7,7 +7,6 @@ use crate::proto::state::{Member, StandbyKind};
 use crate::replica::config::Recovered;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
-use crate::replica::participation::recovery_watch::later_recovery;
 use crate::replica::participation::verdict::claim;
 use crate::replica::state::State;
 use crate::replica::state::lineage::FOUNDINGS_VERSION;
@@ -27,6 +26,8 @@ pub struct Survivors {
     pub missing: Vec<String>,
     /// The names of the other members that have answered.
     pub answering: Vec<String>,
+    /// One peer URL of each of them.
+    pub answering_urls: Vec<String>,
 }
 
 /// Why a member must not continue alone. Each text is the name of another member.
@@ -52,13 +53,25 @@ pub enum Obstacle {
     /// Another member says that this one was removed, or has lost its data.
     #[error("{0} reports that this member was removed, or has lost its data")]
     Disowned(String),
+    /// A cluster that works without this member has recently refused it.
+    #[error(
+        "the cluster runs without this member, and has just refused it. Move its data away, so that the machine \
+         can join again. If only a copy of the cluster runs, stop that, and try again in a minute"
+    )]
+    Refused,
     /// Another member has a newer log, or the same one and a lower id.
     #[error("{0} has the newest log: recover that member instead, or stop it if it is broken")]
     NewerLog(String),
 }
 
-/// Decides whether this member may continue alone. `reports` includes its own.
-pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Result<Survivors, Obstacle> {
+/// Decides whether this member may continue alone. `reports` includes its own, and `recovered` is a member that
+/// has done so already.
+pub(crate) fn assess(
+    node: &RaftNode,
+    reports: &BTreeMap<u64, &Report>,
+    recovered: Option<u64>,
+    is_refused: bool,
+) -> Result<Survivors, Obstacle> {
     let others = || reports.iter().filter(|(id, _)| **id != node.id()).map(|(id, report)| (*id, *report));
     let name = |id: u64| {
         let named = reports
@@ -70,7 +83,7 @@ pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Resul
     if !reports[&node.id()].is_stranded {
         return Err(Obstacle::HasLeader);
     }
-    if let Some((id, _)) = others().find(|(id, report)| later_recovery(node, *id, report).is_some()) {
+    if let Some(id) = recovered {
         return Err(Obstacle::Recovered(name(id)));
     }
     if let Some((id, _)) = others().find(|(_, report)| report.participates && !report.is_stranded) {
@@ -85,13 +98,18 @@ pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Resul
     if let Some((id, _)) = others().find(|(_, report)| disowns(report)) {
         return Err(Obstacle::Disowned(name(id)));
     }
+    if is_refused {
+        return Err(Obstacle::Refused);
+    }
 
     // All survivors choose the same member, so two operators cannot recover two of them.
     let is_removed =
         |id| reports.values().filter_map(|it| it.membership.as_ref()).any(|it| it.removed.contains(id));
     let usable = reports.iter().filter(|(id, it)| **id == node.id() || (it.participates && !is_removed(id)));
     let newest = usable.max_by_key(|(id, report)| (log_end(report), Reverse(**id)));
-    if let Some((id, _)) = newest.filter(|(id, _)| **id != node.id()) {
+    if let Some((id, _)) =
+        newest.filter(|(id, it)| **id != node.id() && it.last_index > LogPosition::FOUNDING.index)
+    {
         return Err(Obstacle::NewerLog(name(*id)));
     }
     if node.has_empty_log() || !node.has_keys() {
@@ -107,7 +125,11 @@ pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Resul
     let mut answering: Vec<String> = others().map(|(id, _)| name(id)).collect();
     missing.sort_unstable();
     answering.sort_unstable();
-    Ok(Survivors { last: node.log().last_position(), missing, answering })
+    let url_of = |(id, report): (u64, &Report)| {
+        members_in(report).iter().find(|member| member.id == id)?.peer_urls.first().cloned()
+    };
+    let answering_urls = others().filter_map(url_of).collect();
+    Ok(Survivors { last: node.log().last_position(), missing, answering, answering_urls })
 }
 
 /// Whether one of these members would win an election among them.
@@ -142,6 +164,8 @@ pub struct Survivor {
     pub recovery: u64,
     /// Whether the other members should give way.
     pub invites: bool,
+    /// See [`Survivors::answering_urls`].
+    pub answering_urls: Vec<String>,
 }
 
 impl Survivor {
@@ -151,7 +175,10 @@ impl Survivor {
     /// disk, it saves the new state as a checkpoint, and empties the log.
     #[must_use]
     pub fn continue_alone(self, mut state: State) -> (Recovered, Recovery) {
-        let Self { id: own, peer_urls, highest, recovery: id, invites } = self;
+        let Self { id: own, peer_urls, highest, recovery: id, invites, answering_urls } = self;
+        // Without self-healing, no machine returns by itself.
+        let heals = state.healing.is_some_and(|healing| healing.is_on);
+        let (time_ms, awaited_urls) = (state.time.0, if heals { answering_urls } else { Vec::new() });
         let abandoned: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
         let info =
             state.members.get(&own).cloned().unwrap_or(MemberInfo { peer_urls, ..MemberInfo::default() });
@@ -173,7 +200,15 @@ impl Survivor {
         let hard_state = HardState { term: base.term, commit: base.index, ..HardState::default() };
         (
             Recovered { base, state, entries: Vec::new(), hard_state, clock: None, lost_entries: false },
-            Recovery { id, last_index: last.index, last_term: last.term, abandoned, invites },
+            Recovery {
+                id,
+                last_index: last.index,
+                last_term: last.term,
+                abandoned,
+                invites,
+                time_ms,
+                awaited_urls,
+            },
         )
     }
 }

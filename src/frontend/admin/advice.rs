@@ -28,6 +28,17 @@ pub(crate) const TOKEN_IGNORED: Advice = Advice {
              join the others, stop it and move its data directory away (healing.md).",
 };
 
+/// Why a member without a state refuses a request. `quorate status` looks for this text.
+pub(crate) const USERS_UNKNOWN: &str =
+    "this member does not know the users of the cluster yet; /readyz says what it waits for";
+
+/// A member has missed a recovery or its removal, and reaches no member that can prove it.
+pub(crate) const REFUSED: Advice = Advice {
+    meaning: Cow::Borrowed("the cluster runs without this member, and does not take it back"),
+    remedy: "If a copy of the cluster runs for practice, stop that. Otherwise, do not recover this member, but move its \
+             data away (repair.md).",
+};
+
 /// An operator has forgotten the last step of a runbook for etcd.
 pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
     meaning: Cow::Borrowed(
@@ -81,7 +92,8 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
         "OUTDATED" => ("its program is too old", "Install the version of the other members."),
         "SPLIT" => (
             "there is a second cluster with this ID or token",
-            "Stop one of the two; the log names the other (repair.md).",
+            "Stop one of the two; the log names the other. Keep the recovered one if you can: otherwise revisions and \
+             fencing tokens go back (repair.md).",
         ),
         _ => ("unknown", READ_LOG),
     };

@@ -188,6 +188,7 @@ pub(crate) fn document(app: &App) -> Bytes {
     let mistakes = [
         has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
+        app.member.is_refused(&status).then_some(advice::REFUSED),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         app.member.ignores_token().then_some(advice::TOKEN_IGNORED),
     ];

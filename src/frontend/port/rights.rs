@@ -90,7 +90,7 @@ pub(crate) async fn check(
         let view = app.member.read(Consistency::Linearizable).await;
         view.map(|view| Arc::clone(&view.summary.auth)).map_err(|error| reject(&error.into()))?
     } else if !app.member.knows_users() {
-        let reason = "this member does not know the users of the cluster yet; /readyz says what it waits for";
+        let reason = crate::frontend::admin::advice::USERS_UNKNOWN;
         return Err(Rejection::NotPermitted(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()));
     } else {
         app.member.auth_if_changed(0).unwrap_or_default()

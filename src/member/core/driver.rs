@@ -271,7 +271,7 @@ impl Driver {
             }
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
-            DriverInput::Surveyed { reply } => drop(reply.send(self.replica.surveyed())),
+            DriverInput::Surveyed { reply } => drop(reply.send(recovery::survey(&self.replica))),
             DriverInput::Assess { reports, reply } => {
                 drop(reply.send(self.replica.assess_recovery(&reports)));
             }
@@ -446,7 +446,7 @@ impl Driver {
             Effect::AskMembers => self
                 .context
                 .peers
-                .request_reports(self.replica.surveyed(), self.context.driver_sender.clone()),
+                .request_reports(&recovery::survey(&self.replica), self.context.driver_sender.clone()),
             Effect::Notify { events, cleared } => self.notify_watchers(events, cleared),
             Effect::Reply(reply) => {
                 let view = || self.publisher.view(&self.replica, &self.context);

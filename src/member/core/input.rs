@@ -6,7 +6,6 @@ use super::waiters::ReadReply;
 use crate::proto::peer::Report;
 use crate::replica::{DroppedKeys, Input, LogPosition, Obstacle, State, Survivors};
 use raft::eraftpb::Message;
-use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
 /// Capacity of the driver's queues. When they are full, clients get an error and messages of peers
@@ -22,7 +21,7 @@ pub(crate) enum DriverInput {
     /// Another member requests a report of this member's view of the cluster.
     Report { reply: oneshot::Sender<Report> },
     /// An operator needs a survey. The reply has the members to ask.
-    Surveyed { reply: oneshot::Sender<BTreeSet<u64>> },
+    Surveyed { reply: oneshot::Sender<crate::transport::Survey> },
     /// Whether this member may continue alone, according to the answers to that survey.
     Assess { reports: Vec<(u64, Report)>, reply: oneshot::Sender<Result<Survivors, Obstacle>> },
     /// A reader needs the applied state while none is published.

@@ -52,7 +52,7 @@ struct Shared {
     has_lost_token: AtomicBool,
     /// Whether this member has a discovery token, but has not founded its cluster from it.
     has_unused_token: AtomicBool,
-    leftovers: SetOnce<Leftovers>,
+    leftovers: ArcSwap<Leftovers>,
     long_work: LongWork,
     supervisor: Supervisor,
 }
@@ -83,7 +83,7 @@ impl Handle {
             is_founding,
             has_lost_token: AtomicBool::new(false),
             has_unused_token: AtomicBool::new(false),
-            leftovers: SetOnce::new(),
+            leftovers: ArcSwap::default(),
             long_work: LongWork::new(),
             supervisor: Supervisor::current(),
         }))

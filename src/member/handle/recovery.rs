@@ -6,7 +6,7 @@ use crate::member::error::BackendError;
 use crate::replica::{Input, Obstacle, Survivors};
 use tokio::sync::oneshot;
 
-/// What the start has found of earlier recoveries.
+/// What is left of earlier recoveries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leftovers {
     /// This start and the one before it had `-force-new-cluster`.
@@ -23,7 +23,7 @@ impl Handle {
         let asked = self.answer(asked).await?;
         let running = self.running()?;
         let reports =
-            running.alarms.stall.limit(running.peers.reports(asked)).await?.ok_or(BackendError::Stopped)?;
+            running.alarms.stall.limit(running.peers.reports(&asked)).await?.ok_or(BackendError::Stopped)?;
 
         let (reply, assessment) = oneshot::channel();
         self.send(DriverInput::Assess { reports, reply })?;
@@ -36,11 +36,17 @@ impl Handle {
         _ = self.send(DriverInput::Replica(Input::OtherFounding { peer }));
     }
 
+    /// Tells the member that its cluster does not take it back.
+    pub(crate) fn report_refusal(&self) {
+        // If the queue is full, the next refusal does.
+        _ = self.send(DriverInput::Replica(Input::Refused));
+    }
+
     pub(crate) fn set_leftovers(&self, leftovers: Leftovers) {
-        _ = self.0.leftovers.set(leftovers);
+        self.0.leftovers.store(leftovers.into());
     }
 
     pub(crate) fn leftovers(&self) -> Leftovers {
-        self.0.leftovers.get().cloned().unwrap_or_default()
+        Leftovers::clone(&self.0.leftovers.load())
     }
 }

@@ -86,6 +86,11 @@ impl Handle {
         running.alarms.lost_quorum.load().survivor.clone()
     }
 
+    /// Whether a member with this status has no leader, because its cluster does not take it back.
+    pub(crate) fn is_refused(&self, status: &Status) -> bool {
+        may_lack_quorum(status) && self.running().is_ok_and(|it| it.alarms.lost_quorum.load().is_refused)
+    }
+
     /// By how much the wall clock of this member was ahead of that of its last leader. 0 if they agreed.
     pub(crate) fn clock_ahead_seconds(&self) -> i64 {
         self.running().map_or(0, |running| running.peers.clocks().seconds_ahead())

@@ -8,7 +8,7 @@ use crate::member::progress::Progress;
 use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
 use crate::proto::peer::Report;
 use crate::replica::{Input, Outgoing, State};
-use crate::transport::{self, PeerStats, RoundTrips, StatusAnswer, Transport};
+use crate::transport::{self, PeerStats, RoundTrips, StatusAnswer, Survey, Transport};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use hyper::{Request, Response};
@@ -138,7 +138,7 @@ impl Peers {
 
     /// Asks these peers for a report of their view of the cluster. The reports become an input of the
     /// driver.
-    pub(crate) fn request_reports(&self, asked: BTreeSet<u64>, driver: mpsc::Sender<DriverInput>) {
+    pub(crate) fn request_reports(&self, asked: &Survey, driver: mpsc::Sender<DriverInput>) {
         if let Some(transport) = &*self.transport.load() {
             transport.request_reports(asked, move |reports, complete| {
                 drop(driver.try_send(DriverInput::Replica(Input::Reports { reports, complete })));
@@ -147,7 +147,7 @@ impl Peers {
     }
 
     /// Returns the reports of these peers when all have answered or failed. `None` if the transport has ended.
-    pub(crate) async fn reports(&self, asked: BTreeSet<u64>) -> Option<Vec<(u64, Report)>> {
+    pub(crate) async fn reports(&self, asked: &Survey) -> Option<Vec<(u64, Report)>> {
         let (sender, mut receiver) = mpsc::channel(1);
         self.transport.load_full()?.request_reports(asked, move |reports, complete| {
             if complete {

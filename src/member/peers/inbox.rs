@@ -11,7 +11,7 @@ use crate::member::core::input::DriverInput;
 use crate::proto::peer;
 use crate::replica::{Input, MemberChange, Refused, Roster};
 use crate::system::supervisor;
-use crate::transport::{ClaimedIdentity, Inbox, SnapshotSink};
+use crate::transport::{ClaimedIdentity, Inbox, REMOVED, SnapshotSink};
 use arc_swap::ArcSwap;
 use raft::eraftpb::MessageType;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl Inbox for MemberInbox {
         let roster = self.roster.load();
         let reason = match roster.admits(caller.member, caller.incarnation, caller.command_version) {
             Ok(()) => return Ok(()),
-            Err(Refused::Removed) => "it was removed from this cluster",
+            Err(Refused::Removed) => REMOVED,
             Err(Refused::Replaced) => {
                 self.log_replaced(caller.member);
                 "it was a member with another data directory before"
@@ -136,6 +136,10 @@ impl Inbox for MemberInbox {
 
     fn unverified_claim(&self) {
         self.push(Input::UnverifiedClaim);
+    }
+
+    fn refused_as_removed(&self) {
+        self.push(Input::Refused);
     }
 
     fn called(&self, from: u64, incarnation: u64, verified: bool) {

@@ -4,7 +4,7 @@ use super::participation::RECOVERY;
 use crate::member::alarms::LostQuorum;
 use crate::proto::peer::Report;
 use crate::proto::state::Member;
-use crate::replica::{Obstacle, Replica};
+use crate::replica::{Obstacle, Replica, UNLISTED};
 
 /// A round takes about two seconds with the default heartbeat interval.
 const ROUNDS_PER_WARNING: u32 = 5;
@@ -22,7 +22,13 @@ impl LeaderlessSurveys {
         }
         self.0 += 1;
         let own = (id, replica.report());
-        let awaited = awaited_voters(&reports.iter().chain([&own]).collect::<Vec<_>>());
+        let awaited = awaited_voters(
+            &reports.iter().filter(|(id, _)| *id != UNLISTED).chain([&own]).collect::<Vec<_>>(),
+        );
+        let assessed = replica.assess_recovery(reports);
+        if assessed == Err(Obstacle::Refused) {
+            return LostQuorum { is_refused: true, ..LostQuorum::default() };
+        }
 
         if self.0.is_multiple_of(ROUNDS_PER_WARNING) {
             if !awaited.is_empty() {
@@ -32,12 +38,12 @@ impl LeaderlessSurveys {
                 warn_of_silence(replica);
             }
         }
-        let survivor = match replica.assess_recovery(reports) {
+        let survivor = match assessed {
             Ok(_) => replica.state().members.get(&id).map(|info| info.name.clone()),
             Err(Obstacle::NewerLog(name)) => Some(name),
             Err(_) => None,
         };
-        LostQuorum { awaited_voters: awaited, survivor }
+        LostQuorum { awaited_voters: awaited, survivor, is_refused: false }
     }
 }
 

@@ -3,13 +3,19 @@
 use crate::member::core::context::DriverContext;
 use crate::member::notes::{self, Superseded};
 use crate::member::{ServerError, StopCause};
-use crate::replica::Replica;
+use crate::replica::{LogPosition, Replica};
 use crate::text::setting::Audience;
+use crate::transport::Survey;
 
-/// Saves the recoveries that this member has made or disputes.
+/// Whom this member must ask for reports.
+pub(crate) fn survey(replica: &Replica) -> Survey {
+    Survey { members: replica.surveyed(), asks_settings: replica.looks_for_recovery() }
+}
+
+/// Saves the recoveries that this member has made, can prove, or disputes.
 pub(crate) fn save(replica: &Replica, context: &DriverContext) {
     if let Some(Err(error)) = context.with_data_dir(|dir| notes::save_recoveries(dir, replica.recoveries())) {
-        tracing::error!(%error, "could not save that a recovery is disputed: do not restart this member");
+        tracing::error!(%error, "could not save what is known about a recovery: do not restart this member");
     }
 }
 
@@ -17,13 +23,14 @@ pub(crate) fn save(replica: &Replica, context: &DriverContext) {
 pub(super) fn give_way(replica: &Replica, context: &DriverContext) -> ServerError {
     let (successor, state) =
         (replica.successor().expect("a superseded member has a successor"), replica.state());
-    let info = state.members.get(&successor.member).cloned().unwrap_or_default();
+    let name = state.members.get(&successor.member).map(|info| info.name.clone());
     let superseded = Superseded {
         cluster: state.cluster_id,
-        name: info.name,
-        peer_urls: info.peer_urls,
+        name: name.unwrap_or_else(|| format!("{:x}", successor.member)),
+        peer_urls: successor.peer_urls,
         lost_entries: successor.lost_entries,
-        heals: state.healing.is_some_and(|healing| healing.is_on),
+        // A member that has applied nothing does not know. Its settings decide.
+        heals: state.healing.map_or(state.applied <= LogPosition::FOUNDING, |healing| healing.is_on),
     };
     match context.with_data_dir(|dir| notes::save_superseded(dir, &superseded)) {
         Some(Err(error)) => {

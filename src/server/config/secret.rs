@@ -94,6 +94,25 @@ impl Config {
             && self.secret().is_some_and(|secret| !secret.calls_plain())
     }
 
+    fn calls_peers_with_https(&self) -> bool {
+        self.initial_advertise_peer_urls.iter().all(HttpUrl::is_https)
+    }
+
+    /// Whether the members have certificates from an authority of their own.
+    pub(in crate::server) fn checks_peer_certificates(&self) -> bool {
+        if self.calls_peers_with_https() {
+            self.peer_tls.trusted_ca.is_some()
+        } else {
+            self.secret().is_some_and(|secret| !secret.calls_plain())
+        }
+    }
+
+    /// The URLs for `-peers`, which has no scheme in etcd 0.4.
+    pub(in crate::server) fn peer_urls_to_ask(&self) -> Vec<HttpUrl> {
+        let uses_tls = self.calls_peers_with_https();
+        self.peers.iter().map(|url| if uses_tls { url.to_https() } else { url.clone() }).collect()
+    }
+
     /// Whether this member finds its cluster by itself, also if that has other members by now.
     pub(in crate::server) fn can_join_by_itself(&self) -> bool {
         self.discovery_service().is_some() || self.has_list_for_token()

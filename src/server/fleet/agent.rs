@@ -210,6 +210,12 @@ impl Agent {
                     }
                     self.woke(host)
                 }
+                Action::ReportRefusal => {
+                    if let Host::Member { handle, .. } = host {
+                        handle.report_refusal();
+                    }
+                    self.woke(host)
+                }
                 Action::Forward { members } => return Ok(Outcome::Forward(members)),
                 Action::Restart => return Ok(Outcome::Restart),
                 Action::Quit(refusal) => return outcome_of(refusal),

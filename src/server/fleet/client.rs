@@ -1,7 +1,7 @@
 //! Asks the members of a running cluster on their peer ports, with the proofs of `proof`.
 
 use super::founder::Founder;
-use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
+use super::proof::{CALLER_HEADER, NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
 use crate::net::resolver;
 use crate::server::config::{Config, HttpUrl};
@@ -64,19 +64,12 @@ struct Answers {
 
 impl JoinClient {
     pub(super) fn new(config: &Config, proof_key: ProofKey, tls: &TlsPorts) -> Self {
-        // `-peers` has no scheme in etcd 0.4.
-        let uses_tls = config.initial_advertise_peer_urls.iter().all(HttpUrl::is_https);
-        let peers = config.peers.iter().map(|url| if uses_tls { url.to_https() } else { url.clone() });
         Self {
-            checks_certificates: if uses_tls {
-                config.peer_tls.trusted_ca.is_some()
-            } else {
-                tls.secret_for_calls.is_some()
-            },
+            checks_certificates: config.checks_peer_certificates(),
             http: PeerClient::new(tls),
             proof_key,
             founder: Founder::new(config),
-            peers: peers.collect(),
+            peers: config.peer_urls_to_ask(),
             // The member needs a read and a write for its answer.
             timeout: 2 * config.request_timeout(),
             challenge: ArcSwapOption::empty(),
@@ -128,6 +121,11 @@ impl JoinClient {
         loop {
             asked.extend(contacts.pop().map(ask));
             match timeout(NEXT_AFTER, asked.next()).await {
+                // Each member of a second cluster must get the question, because that raises its alarm.
+                Ok(Some((Ok(Reply::Answer(answer)), url))) if question.request.leads => {
+                    answers.best =
+                        answers.best.take().filter(|(_, known)| known.is_foreign()).or(Some((url, answer)));
+                }
                 Ok(Some((Ok(Reply::Answer(answer)), url))) if answer.is_decision() => {
                     return answers.best = Some((url, answer));
                 }
@@ -166,7 +164,11 @@ impl JoinClient {
 
         // If the question has a limit, that limit ends the wait first.
         let time = REQUEST_TIMEOUT + question.limit.unwrap_or_default();
-        let response = client.get(&url).timeout(time).send().await.map_err(describe)?;
+        let mut get = client.get(&url).timeout(time);
+        if request.leads {
+            get = get.header(CALLER_HEADER, self.founder.call());
+        }
+        let response = get.send().await.map_err(describe)?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(Reply::NoProtocol);
         }

@@ -4,6 +4,7 @@
 //! lines have hashes of its list and of its token, because other settings would found another cluster. 0.6.0 neither
 //! sends nor reads these two.
 
+use crate::frontend::check_peer_urls;
 use crate::member::ids;
 use crate::replica::State;
 use crate::server::config::Config;
@@ -52,6 +53,17 @@ impl Founder {
         format!("{}\nlist {:x}\ncluster {:x}", self.peer_urls.join("\n"), self.list_hash, self.cluster_id)
     }
 
+    /// What a leader says about itself when it calls the machines of its list.
+    pub(super) fn call(&self) -> String {
+        format!("{:x} {}", self.cluster_id, self.peer_urls.join(" "))
+    }
+
+    /// Returns the peer URLs in such a call, if the caller has the same list and token.
+    pub(super) fn caller_urls(&self, call: &str) -> Option<Vec<String>> {
+        let urls = call.strip_prefix(&format!("{:x} ", self.cluster_id))?;
+        check_peer_urls(urls.split(' ').map(str::to_owned).collect()).ok()
+    }
+
     /// Checks that the machine at `url`, which has sent `text`, would found the same cluster.
     ///
     /// # Errors
@@ -95,4 +107,6 @@ fn founders_agree_only_with_the_same_list_and_token() {
         assert_eq!(own.compare(url, &text), expected, "{text}");
         assert!(!text.contains("token"));
     }
+    let urls_with = |token| own.caller_urls(&founder(4, &[("a", 1), ("b", 2)], token).call());
+    assert_eq!([urls_with("token"), urls_with("other")], [Some(vec!["http://127.0.0.1:4".to_owned()]), None]);
 }

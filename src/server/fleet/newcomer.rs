@@ -1,21 +1,21 @@
 //! Answers on the peer port of a machine that looks for its cluster, or forwards its clients.
 //!
 //! The members learn why they cannot connect. The machines of a list found a cluster only when each of them has said that
-//! it has none.
+//! it has none, and no leader calls them.
 
 use super::agent::SharedMachine;
 use super::founder::Founder;
-use super::proof::{NO_CLUSTER, PATH};
+use super::proof::{CALLER_HEADER, NO_CLUSTER, PATH};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::system::supervisor;
 use crate::tls::Listener;
-use crate::transport::{TransportConfig, serve_routes};
-use axum::Router;
+use crate::transport::{Certified, TransportConfig, serve_routes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -42,10 +42,14 @@ pub(crate) fn serve(
         listeners.iter().map(Listener::duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
     let (mut routes, mut delay) = (Router::new().fallback(refuse), USUAL_JOIN);
     if config.has_list_for_token() {
-        let (machine, founder) = (machine.clone(), Founder::new(config).text());
+        let (machine, founder) = (machine.clone(), Founder::new(config));
         let refusal = if config.joins_listed_members() { ONLY_JOINS } else { NO_MEMBER };
-        let answer = async move || {
-            if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, founder)) } else { Err(refusal) }
+        let answer = move |Extension(Certified(has_secret)), headers: HeaderMap| async move {
+            let call = headers.get(CALLER_HEADER).filter(|_| has_secret).and_then(|call| call.to_str().ok());
+            if let Some(peer_urls) = call.and_then(|call| founder.caller_urls(call)) {
+                machine.lock().on_called(machine.now(), peer_urls);
+            }
+            if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, founder.text())) } else { Err(refusal) }
         };
         (routes, delay) = (routes.route(PATH, get(answer)), Duration::ZERO);
     }

@@ -30,6 +30,9 @@ pub(crate) const NO_CLUSTER: StatusCode = StatusCode::CONFLICT;
 /// The header with the proof of a request or of an answer.
 pub(crate) const PROOF_HEADER: &str = "quorate-proof";
 
+/// The header with which a leader tells an empty machine of its list where it runs.
+pub(crate) const CALLER_HEADER: &str = "quorate-caller";
+
 /// What a proof covers.
 #[derive(Clone, Copy)]
 pub(crate) enum Proved<'a> {

@@ -6,6 +6,7 @@ mod systemd;
 use super::config::{Config, HttpUrl};
 use super::fleet::agent::SharedMachine;
 use super::launch::Purpose;
+use super::recover::RecoveryPlan;
 use super::running::Server;
 use super::start::follow::needs_operator;
 use super::start::listen::KeptPorts;
@@ -194,7 +195,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
 
         let next = tokio::select! {
             ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => match ended {
-                Err(end) if end.cause() == StopCause::Superseded && server.rejoins_by_itself() => {
+                Err(end) if end.cause() == StopCause::Superseded && !needs_operator(&config) => {
                     Continue((Purpose::Run, None))
                 }
                 ended => Break(ended.map(|()| "request")),
@@ -203,7 +204,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             _ = interrupt.recv() => Break(Ok("SIGINT")),
             // The clients of this machine are better off with the members than with its old data.
             () = server.crowded_out.cancelled() => Continue((Purpose::Forward, None)),
-            order = await_recovery(&mailbox, &server, order) => Continue((Purpose::Recover, Some(order))),
+            (order, plan) = await_recovery(&mailbox, &server, order) => Continue((plan.purpose(), Some(order))),
         };
         (purpose, order) = match next {
             Continue(next) => next,
@@ -220,7 +221,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
 }
 
 /// Reports the end of the `last` recovery, and waits until an operator orders one.
-async fn await_recovery(mailbox: &Mailbox, server: &Server, last: Option<Order>) -> Order {
+async fn await_recovery(mailbox: &Mailbox, server: &Server, last: Option<Order>) -> (Order, RecoveryPlan) {
     if let Some(order) = last {
         let answer =
             server.ready().await.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Done);
@@ -244,7 +245,7 @@ async fn launch_when_admitted(
             config.clone(),
             std::mem::take(&mut warnings),
             machine,
-            purpose,
+            purpose.clone(),
             phase.clone(),
             tasks,
             kept,

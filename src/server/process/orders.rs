@@ -54,8 +54,8 @@ impl Mailbox {
         Self { order: note("recover-order"), answer: note("recover-answer") }
     }
 
-    /// Answers orders until one confirms a plan that still holds, and returns that one.
-    pub(super) async fn await_confirmation(&self, server: &Server) -> Order {
+    /// Answers orders until one confirms a plan that still holds, and returns both.
+    pub(super) async fn await_confirmation(&self, server: &Server) -> (Order, RecoveryPlan) {
         self.fail_interrupted_order().await;
         let mut offer: Option<(u64, RecoveryPlan)> = None;
         loop {
@@ -69,7 +69,7 @@ impl Mailbox {
                 }),
                 (Some(ticket), Some((offered, plan))) if ticket == offered => {
                     match server.check_plan(&plan).await {
-                        Ok(()) => return order,
+                        Ok(()) => return (order, plan),
                         Err(error) => Err(error),
                     }
                 }

@@ -38,7 +38,7 @@ pub(crate) fn reopen(
     let limits = history_limits(config);
     let identity =
         dir.identity()?.ok_or_else(|| StartError::Damaged("the file `identity` has disappeared".into()))?;
-    let is_new_order = order.is_some_and(|order| order == Order::Command || !had_flag(&config.data_dir()));
+    let is_new_order = order.is_some_and(|order| order != Order::Flag || !had_flag(&config.data_dir()));
     check_not_diverged(config, dir, is_new_order)?;
     // The member announces its present name, as in etcd.
     let identity = Identity { name: config.name.clone(), ..identity };

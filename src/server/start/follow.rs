@@ -1,17 +1,22 @@
 //! Lets a machine whose member has given way join the recovered cluster.
 //!
-//! The note `superseded` moves aside with the data. Until the machine has joined, it keeps the machine from
-//! founding a cluster, and tells it where the recovered member runs. Afterwards it is called `followed`.
+//! The note `superseded` moves aside with the data. Until the machine has joined or forwards, it keeps the machine
+//! from founding a cluster, and tells it where the recovered one runs. Afterwards it is called `followed`.
 
 use super::force_new_cluster::had_flag;
+use crate::member::handle::{Handle, Leftovers};
 use crate::member::notes::{SUPERSEDED, Superseded};
 use crate::server::config::Config;
 use crate::server::fleet::agent::SharedMachine;
 use crate::storage::{self, StorageError, UnlockedNote};
 use crate::text::quoted;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const FOLLOWED: &str = "followed";
+
+/// How often a member looks whether its operator has deleted old data with lost writes.
+const DELETION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Moves the data aside if the member has given way. Must run before anything else looks at the directory.
 ///
@@ -63,26 +68,54 @@ pub(crate) fn needs_operator(config: &Config) -> bool {
     note.ok().flatten().is_some_and(|superseded| !can_follow(config, &superseded))
 }
 
-/// Records that the machine has a member again. Logs and returns a sentence for each old directory with writes
-/// that the cluster may lack.
+/// Records that the machine belongs to the recovered cluster. Logs and returns the [`lost_writes`].
 pub(crate) fn finish(data_dir: &Path) -> Result<Vec<String>, StorageError> {
-    let mut sentences = Vec::new();
     for aside in storage::before_recoveries(data_dir) {
         let pending = UnlockedNote::new(&aside, SUPERSEDED);
         if pending.exists() {
             pending.rename(FOLLOWED)?;
         }
-        // A damaged note of old data must not prevent a start.
-        let followed = UnlockedNote::new(&aside, FOLLOWED).read::<Superseded>().ok().flatten();
-        if let Some(loss) = followed.and_then(|followed| followed.loss()) {
-            let aside = quoted(&aside);
-            let sentence = format!(
-                "{aside} {loss}. `quorate backup --data-dir {aside} --out FILE` saves its keys. Delete the \
-                 directory when you no longer need it"
-            );
-            tracing::warn!("{sentence}");
-            sentences.push(sentence);
-        }
+    }
+    let sentences = lost_writes(data_dir);
+    for sentence in &sentences {
+        tracing::warn!("{sentence}");
     }
     Ok(sentences)
+}
+
+/// Returns a sentence for each old directory with writes that the cluster may lack.
+fn lost_writes(data_dir: &Path) -> Vec<String> {
+    let describe = |aside: &PathBuf| {
+        // A damaged note of old data must not prevent a start.
+        let loss = UnlockedNote::new(aside, FOLLOWED).read::<Superseded>().ok()??.loss()?;
+        let aside = quoted(aside);
+        Some(format!(
+            "{aside} {loss}. `quorate backup --data-dir {aside} --out FILE` saves its keys. Delete the directory \
+             when you no longer need it"
+        ))
+    };
+    storage::before_recoveries(data_dir).iter().filter_map(describe).collect()
+}
+
+/// Takes the old directories out of the status when they are deleted.
+pub(crate) async fn forget_deleted(data_dir: PathBuf, handle: Handle) {
+    while !handle.leftovers().lost_writes.is_empty() {
+        tokio::time::sleep(DELETION_INTERVAL).await;
+        let data_dir = data_dir.clone();
+        if let Ok(lost_writes) = tokio::task::spawn_blocking(move || lost_writes(&data_dir)).await {
+            handle.set_leftovers(Leftovers { lost_writes, ..handle.leftovers() });
+        }
+    }
+}
+
+/// For a machine without data: a sentence about the data that it has moved aside. Empty if there is none.
+pub(crate) fn way_back(data_dir: &Path) -> String {
+    let describe = |aside: &PathBuf| {
+        format!(
+            ". If no machine has the recovered data, go back to {}: see \"If the recovered member is lost\" in \
+             deploy/repair.md",
+            quoted(aside)
+        )
+    };
+    storage::before_recoveries(data_dir).first().map(describe).unwrap_or_default()
 }

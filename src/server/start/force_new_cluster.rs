@@ -12,7 +12,7 @@
 use super::member::RecoveredMember;
 use super::numbers::renumber_alone;
 use crate::member::notes;
-use crate::replica::{LogPosition, Recovered, State, Survivor};
+use crate::replica::{LogPosition, Recovered, State, Survivor, Survivors};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::storage::{DataDir, Identity, StorageError, UnlockedNote};
@@ -27,18 +27,18 @@ const NOTE: &str = "forced";
 
 /// How the operator has ordered a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Order<'a> {
     /// The member has asked nobody, so the others do not follow.
     Flag,
     /// The member has just found that no other one has a leader or a newer log.
-    Command,
+    Command(&'a Survivors),
 }
 
-impl Order {
+impl Order<'_> {
     fn name(self) -> &'static str {
         match self {
             Self::Flag => "-force-new-cluster",
-            Self::Command => "recovery",
+            Self::Command(_) => "recovery",
         }
     }
 }
@@ -149,7 +149,11 @@ fn continue_alone(
         peer_urls: identity.peer_urls.clone(),
         highest,
         recovery: rand::random_range(1..=u64::MAX),
-        invites: order == Order::Command,
+        invites: order != Order::Flag,
+        answering_urls: match order {
+            Order::Flag => Vec::new(),
+            Order::Command(survivors) => survivors.answering_urls.clone(),
+        },
     };
     let (alone, recovery) = survivor.continue_alone(state);
     tracing::warn!(
@@ -161,7 +165,7 @@ fn continue_alone(
             Order::Flag =>
                 "Remove the flag. Before you start another member, empty its data directory and add it \
                 with `quorate ctl member add`",
-            Order::Command => "The other members give way when they reach it",
+            Order::Command(_) => "The other members give way when they reach it",
         }
     );
     if !recovery.abandoned.is_empty() {

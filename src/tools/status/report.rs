@@ -217,10 +217,13 @@ impl Report {
         let mut report = Self { healthy: true, leader, failures_survived, ready_standbys, ..Self::default() };
         if answers.is_empty() {
             let reasons: Vec<_> = silences.iter().map(|silence| silence.reason.as_str()).collect();
-            report.add(
-                format!("no member answers: {}", reasons.join("; ")),
-                "Check --endpoints, the certificates and the password, and whether the members run.",
-            );
+            let remedy = if reasons.iter().any(|reason| reason.contains(advice::USERS_UNKNOWN)) {
+                "It has not got the keys yet, so ask another machine. After a recovery, see \"If the recovered member \
+                 is lost\" (repair.md)."
+            } else {
+                "Check --endpoints, the certificates and the password, and whether the members run."
+            };
+            report.add(format!("no member answers: {}", reasons.join("; ")), remedy);
         } else if answers.iter().any(|answer| {
             answer.cluster_id != answers[0].cluster_id
                 && !answer.members.is_empty()

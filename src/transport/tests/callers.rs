@@ -227,17 +227,52 @@ async fn timed_the_default_timeouts_suffice_during_a_flood_of_impostors() {
     assert!(started.elapsed() < Duration::from_secs(20), "took {:?}", started.elapsed());
 }
 
+async fn survey(by: &Member, asks_settings: bool) -> Vec<(u64, Report)> {
+    let (sender, mut reports) = unbounded_channel();
+    by.transport.request_reports(
+        &Survey { members: (0..100).collect(), asks_settings },
+        move |answers, is_last| {
+            if is_last {
+                sender.send(answers).unwrap();
+            }
+        },
+    );
+    wait_for("the reports", reports.recv()).await.unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_answer_with_reports() {
     let (a, _b) = pair().await;
-    let (sender, mut reports) = unbounded_channel();
-    a.transport.request_reports((0..100).collect(), move |answers, is_last| {
-        if is_last {
-            sender.send(answers).unwrap();
-        }
-    });
-    let reports = wait_for("the reports", reports.recv()).await.unwrap();
+    let reports = survey(&a, false).await;
     assert!(reports.len() == 1 && reports[0].0 == 0xb && reports[0].1.participates, "{reports:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_signed_proofs_from_listed_or_configured_addresses_count() {
+    use crate::proto::peer::{Recovery, RecoveryProof, UNLISTED};
+    let c = Member::start(0xc).await;
+    let (own, unsigned) = (vec![Recovery::default()], vec![RecoveryProof::default()]);
+    let mut recoveries = Recoveries { own, disputed: vec![], proofs: unsigned };
+    // It passes on a proof of member d, and signs one of its own.
+    recovery_proofs::sign(&mut recoveries, &MemberKey::random(), 0xd, &[]);
+    *lock(&c.recorder.recoveries) = Some(recoveries);
+    for (id, source, expected) in [
+        (0xc, "list", vec![(0xc, 2)]),
+        (0xb, "list", vec![(UNLISTED, 1)]),
+        (0xb, "settings", vec![(UNLISTED, 1)]),
+        (0xc, "hint", vec![(0xc, 0)]),
+        (0xb, "hint", vec![]),
+    ] {
+        let config = TransportConfig { configured_urls: vec![c.url().parse().unwrap()], ..long_timeouts() };
+        let a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
+        lock(&a.recorder.incarnations).insert(id, c.identity().key.fingerprint());
+        let urls_for = |wanted| [(id, Vec::from_iter((source == wanted).then(|| c.url())))].into();
+        a.transport.set_peers(urls_for("list"));
+        a.transport.set_hints(urls_for("hint"));
+        let reports = survey(&a, source == "settings").await.into_iter();
+        let proofs: Vec<_> = reports.map(|(from, it)| (from, it.recoveries.unwrap().proofs.len())).collect();
+        assert_eq!(proofs, expected, "{id:x} by {source}");
+    }
 }
 
 /// Otherwise, a few large requests would fill the memory.

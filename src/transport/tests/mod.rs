@@ -24,8 +24,8 @@ use super::*;
 use crate::proto::command::Batch;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{
-    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, Reserve, SnapshotChunk,
-    SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
+    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, Recoveries, Reserve,
+    SnapshotChunk, SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
 };
 use crate::proto::state::{Node, Page, Record, record::Body};
 use crate::wait::{HANG, eventually, wait_for};
@@ -101,6 +101,7 @@ struct Recorder {
     incarnations: Mutex<HashMap<u64, u64>>,
     /// How often another host has asked for a report.
     reports: AtomicUsize,
+    recoveries: Mutex<Option<Recoveries>>,
 }
 
 impl Recorder {
@@ -147,7 +148,11 @@ impl Inbox for Recorder {
     fn report(&self) -> oneshot::Receiver<Report> {
         self.reports.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
-        let _ = sender.send(Report { participates: true, ..Report::default() });
+        let _ = sender.send(Report {
+            participates: true,
+            recoveries: lock(&self.recoveries).clone(),
+            ..Report::default()
+        });
         receiver
     }
 }
@@ -191,8 +196,8 @@ impl Member {
         let address = socket.local_addr().unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let (sender, events) = unbounded_channel();
-        let (rejected, incarnations, reports) = Default::default();
-        let recorder = Arc::new(Recorder { events: sender, rejected, incarnations, reports });
+        let (rejected, incarnations, reports, recoveries) = Default::default();
+        let recorder = Arc::new(Recorder { events: sender, rejected, incarnations, reports, recoveries });
         let extra = Router::new().route("/version", get(|| async { "2" }));
         let identity = PeerIdentity {
             peer_urls: vec![format!("{scheme}://{address}")],
@@ -299,7 +304,7 @@ async fn connect(a: &mut Member, b: &mut Member) {
 }
 
 async fn client(to: &Member) -> PeerClient<tonic::transport::Channel> {
-    PeerClient::new(dial::dial(&to.url(), &long_timeouts(), Duration::ZERO).await.unwrap())
+    PeerClient::new(dial::dial(&to.url(), None, &long_timeouts(), Duration::ZERO).await.unwrap())
 }
 
 /// The identity of a new process of a member. Its key depends on the member id only.

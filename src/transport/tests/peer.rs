@@ -97,7 +97,7 @@ fn new_hints_from_another_thread_do_not_block_a_survey() {
     let verifier = peer.verifier.clone();
     std::thread::spawn(move || {
         for _ in 0..100_000 {
-            assert!(verifier.report().now_or_never().is_some_and(|report| report.is_err()));
+            assert_eq!(verifier.urls_by_source(), (vec![], vec![]));
         }
         done.send(()).unwrap();
     });

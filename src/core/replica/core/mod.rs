@@ -229,7 +229,11 @@ impl Replica {
 
     /// The leader and what it borrows of the other parts, if this member leads.
     fn leader_with_parts(&mut self) -> Option<(&mut Leader, Parts<'_>)> {
-        let Self { node, requests, effects, log, peers, admission, membership, leader, .. } = self;
-        Some((leader.as_mut()?, Parts { node, requests, effects, log, peers, admission, membership }))
+        let Self { node, requests, effects, log, peers, admission, membership, leader, participant, .. } =
+            self;
+        Some((
+            leader.as_mut()?,
+            Parts { node, requests, effects, log, peers, admission, membership, participant },
+        ))
     }
 }

@@ -28,7 +28,8 @@ impl Replica {
             && !leader.is_ready()
             && self.node.state().applied.term == status.term
         {
-            leader.become_ready(self.ttl.promote(&self.node, self.health.last_contact(), now));
+            let recovery = self.participant.recovery().past().max_by_key(|recovery| recovery.last_term);
+            leader.become_ready(self.ttl.promote(&self.node, self.health.last_contact(), recovery, now));
             // Not only with the next tick: reads would return old data until then.
             self.health.on_leader_contact(&self.node, now, false);
             self.requests.resend_reads();

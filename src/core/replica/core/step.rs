@@ -89,6 +89,7 @@ impl Replica {
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
             Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
             Input::OtherFounding { peer } => self.suspect_split(now, peer, SplitSign::Founding),
+            Input::Refused => self.participant.on_refused(),
             Input::Disputed { from, recoveries } => {
                 self.participant.on_disputed(&self.node, &mut self.effects, now, from, &recoveries);
             }
@@ -134,6 +135,7 @@ impl Replica {
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
             Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
             Input::OtherFounding { peer } => self.suspect_split(now, peer, SplitSign::Founding),
+            Input::Refused => self.participant.on_refused(),
             Input::Disputed { from, recoveries } => {
                 self.participant.on_disputed(&self.node, &mut self.effects, now, from, &recoveries);
             }

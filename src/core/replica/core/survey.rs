@@ -2,13 +2,14 @@
 
 use crate::proto::peer::{Recoveries, Report};
 use crate::replica::core::Replica;
-use crate::replica::participation::recovery::Survey;
+use crate::replica::participation::recovery::{Survey, by_member};
+use crate::replica::participation::recovery_proofs::later_recovery;
 use crate::replica::participation::recovery_watch::Successor;
 use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 use crate::replica::state::members::Roster;
 use crate::replica::survivors::{self, Obstacle, Survivors};
 use raft::StateRole;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Replica {
@@ -36,6 +37,11 @@ impl Replica {
         let roster = self.roster();
         let known = roster.members.keys().chain(roster.introduced.keys());
         known.copied().filter(|id| *id != self.node.id() && !skipped.contains(id)).collect()
+    }
+
+    /// Whether a survey also asks at the addresses in the settings, where a recovered cluster may answer.
+    pub fn looks_for_recovery(&self) -> bool {
+        self.participant.recovery().is_stranded()
     }
 
     /// This member's view of the cluster, which it sends to members that ask for it.
@@ -70,7 +76,7 @@ impl Replica {
 
     /// The member to which this one has given way, after [`Problem::Superseded`].
     pub fn successor(&self) -> Option<Successor> {
-        self.participant.recovery().successor()
+        self.participant.recovery().successor(&self.node)
     }
 
     /// Decides from a complete survey whether this member may continue alone.
@@ -81,11 +87,13 @@ impl Replica {
         if matches!(self.participation(), Participation::Ended(_)) {
             return Err(Obstacle::NoData);
         }
-        let (mut own, mut reports) = (self.report(), self.by_member(reports));
+        let later = reports.iter().find_map(|(from, report)| later_recovery(&self.node, *from, report));
+        let (mut own, mut reports) = (self.report(), by_member(&self.node, reports));
         // The only member has nobody to ask, so no survey finds it stranded. Once suspended, it cannot lead.
         own.is_stranded |= self.state().members.len() == 1 && !self.participant.takes_part();
         reports.insert(self.node.id(), &own);
-        survivors::assess(&self.node, &reports)
+        let is_refused = self.participant.is_refused(&self.node);
+        survivors::assess(&self.node, &reports, later.map(|later| later.member), is_refused)
     }
 
     pub(super) fn tick_survey(&mut self) {
@@ -111,11 +119,14 @@ impl Replica {
                 .forget_silent_strangers(&self.node, |id| reports.iter().any(|(from, _)| *from == id));
         }
         let has_lost_leader = self.has_lost_leader() || !self.participant.takes_part();
-        let (own, reports, survey) =
-            (self.report(), self.by_member(reports), Survey { now, is_complete: complete, has_lost_leader });
+        let (own, survey) = (self.report(), Survey { now, is_complete: complete, has_lost_leader });
         let reports =
             self.participant.watch_for_recovery(&self.node, &mut self.effects, &own, reports, survey);
         if let Some(successor) = self.successor() {
+            // Votes for this member may be on their way.
+            if matches!(self.node.raft().state, StateRole::PreCandidate | StateRole::Candidate) {
+                self.node.become_leaderless();
+            }
             // The slowest member may be the only one that has a leader.
             if complete {
                 let answers = vec![(successor.member, Some(Problem::Superseded))];
@@ -128,12 +139,6 @@ impl Replica {
         let is_removed = self.membership.is_own_removal_committed();
         let verdict = self.participant.judge(&mut self.node, &mut self.effects, now, &reports, is_removed);
         self.obey(now, verdict);
-    }
-
-    /// Keeps one answer of each other member.
-    fn by_member<'a>(&self, reports: &'a [(u64, Report)]) -> BTreeMap<u64, &'a Report> {
-        let others = reports.iter().filter(|(from, _)| *from != self.node.id());
-        others.map(|(from, report)| (*from, report)).collect()
     }
 
     fn obey(&mut self, now: Duration, verdict: ParticipationChange) {

@@ -5,6 +5,7 @@ use crate::replica::effects::Effects;
 use crate::replica::log::Log;
 use crate::replica::membership::Reconfiguration;
 use crate::replica::node::{RaftNode, UNCOMMITTED_BYTES_MAX};
+use crate::replica::participation::Participant;
 use crate::replica::peers::Peers;
 use crate::replica::requests::Requests;
 
@@ -17,6 +18,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) peers: &'a Peers,
     pub(crate) admission: &'a Admission,
     pub(crate) membership: &'a Reconfiguration,
+    pub(crate) participant: &'a Participant,
 }
 
 impl Parts<'_> {

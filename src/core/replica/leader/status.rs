@@ -1,7 +1,7 @@
 //! The leader's status, which it sends to its followers in addition to raft's messages.
 
 use crate::proto::command::Batch;
-use crate::proto::peer::LeaderStatus;
+use crate::proto::peer::{LeaderStatus, Outlook};
 use crate::replica::admission::capacity::is_allowed;
 use crate::replica::leader::Leader;
 use crate::replica::leader::parts::Parts;
@@ -12,6 +12,7 @@ impl Leader {
     /// What the status says to all followers. `None` until this leader is ready.
     fn status(&mut self, parts: &Parts, now: Duration) -> Option<LeaderStatus> {
         let node = &*parts.node;
+        let is_split = parts.participant.meets_second_cluster();
         let mut status = LeaderStatus {
             term: node.raft().term,
             time_ms: self.lessor.as_mut()?.stamp(now).0,
@@ -20,7 +21,10 @@ impl Leader {
             commit: node.committed(),
             raised_alarm: self.proposed.alarm(node, parts.admission).map_or(0, |alarm| alarm as i32),
             reserve: Some(healing::reserve(node, parts.peers, parts.admission)),
-            outlook: self.changes.outlook(node, parts.peers, parts.admission),
+            outlook: self
+                .changes
+                .outlook(node, parts.peers, parts.admission)
+                .map(|it| Outlook { is_split, ..it }),
             ..LeaderStatus::default()
         };
         parts.admission.report(node, &mut status);

@@ -13,7 +13,7 @@
 //! | some confirm a problem, and none contradicts | is suspended: it keeps its data, does not vote or serve, and asks again |
 //! | one objects, and no member that shares a history with both refutes it (`objections`) | is suspended, or stops if its log is empty |
 //! | half of the voters have another history (`split`) | is suspended |
-//! | one was recovered, and no other one expects a leader (`recovery`) | stops permanently |
+//! | one proves a recovery, and no old member expects a leader (`recovery`) | stops permanently |
 //! | anything else | takes part |
 //!
 //! For the other members, a suspended member behaves as if it was partitioned: its core neither
@@ -45,6 +45,7 @@ mod history;
 mod introductions;
 mod objections;
 pub(crate) mod recovery;
+pub(crate) mod recovery_proofs;
 pub(crate) mod recovery_watch;
 mod rollback;
 mod schedule;
@@ -153,8 +154,10 @@ impl Participant {
 
     /// The members that may send messages to this one.
     pub(crate) fn roster(&self, node: &RaftNode) -> Roster {
-        let (introduced, disputed) = (self.introductions.members(), &self.recovery.saved().disputed);
-        Roster { introduced: Arc::clone(introduced), disputed: disputed.clone(), ..node.state().roster() }
+        // A member of the recovered cluster only knows of a dispute. Its calls must raise no alarm.
+        let mut disputed = self.recovery.saved().disputed.clone();
+        disputed.retain(|id| !self.recovery.is_past(*id));
+        Roster { introduced: Arc::clone(self.introductions.members()), disputed, ..node.state().roster() }
     }
 
     /// Processes [`Input::Introduced`](crate::replica::Input::Introduced).
@@ -185,7 +188,7 @@ impl Participant {
     /// Whether this member may vote. After a start, it must first receive answers of other members,
     /// or wait for an election timeout. It does not vote while it is about to give way to a recovered member.
     pub(crate) fn may_vote(&self, node: &RaftNode) -> bool {
-        (self.has_surveyed && self.recovery.successor().is_none()) || node.state().members.len() < 2
+        (self.has_surveyed && self.recovery.followed.is_none()) || node.state().members.len() < 2
     }
 
     /// Starts a survey if one is due.

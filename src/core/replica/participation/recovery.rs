@@ -1,9 +1,7 @@
 //! What the other members do after an operator has let one member continue alone.
 //!
-//! In a *survey*, a member asks all others for a report. The recovered member S names the recovery in its report,
-//! and signs it with its data directory's key. An old member trusts the report only if it lists S with this key,
-//! and has asked at the listed address. So a trial recovery on a copy has no effect on the cluster. The other
-//! reports show whether the recovery was needed:
+//! In a *survey*, a member asks all others for a report. Any member of the recovered cluster can prove the recovery
+//! in its report (`recovery_proofs`). The other reports show whether the recovery was needed:
 //!
 //! | the old members that answer, including this one | this member |
 //! | --- | --- |
@@ -16,26 +14,30 @@
 //! member votes only after a survey that the candidate has answered. Lost voters that boot again therefore hear of
 //! the recovery before they elect each other.
 //!
-//! A dispute lasts, also through restarts. The member names it in each call, and S then names it in its report.
-//! Nobody gives way to a disputed recovery, and both sides raise the alarm while they meet. Two members that were
-//! both recovered are disputed too.
+//! A dispute lasts, also through restarts. The member names it in each call, and the recovered cluster then names
+//! it in its reports. Nobody gives way to a disputed recovery, and both sides raise the alarm while they meet. Two
+//! members that were both recovered are disputed too.
 //!
 //! A call is not verified, so any host that reaches the peer port can dispute a recovery. The operator must
 //! then stop the old members by hand.
 
-use crate::proto::peer::{Recovery, Report};
+use crate::proto::peer::{Report, UNLISTED};
 use crate::replica::effects::Effects;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
-use crate::replica::participation::recovery_watch::{Successor, later_recovery, precedes};
+use crate::replica::participation::recovery_proofs::{is_before, later_recovery};
 use crate::replica::participation::verdict::SplitSign;
 use crate::replica::survivors::can_elect;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A stranded member waits this many election timeouts for a survey that the candidate answers. The candidate may
-/// be reachable in only one direction.
+/// A stranded member waits this many election timeouts for a survey that the candidate answers, because a frozen
+/// member delays its end. After a refusal, it waits without a limit.
 const SURVEY_TIMEOUTS: u64 = 2;
+
+/// For this many election timeouts, a refusal shows that the cluster runs. That covers the silent addresses which
+/// a member tries before it gets the next one.
+const REFUSAL_TIMEOUTS: u64 = 30;
 
 impl Participant {
     /// Whether this member has looked for a recovery since the candidate has become reachable.
@@ -48,7 +50,18 @@ impl Participant {
             self.schedule.start_now();
         }
         let (_, since) = *watch.awaited.get_or_insert((candidate, self.ticks));
-        self.ticks >= since + SURVEY_TIMEOUTS * node.election_ticks()
+        watch.refused_at.is_none() && self.ticks >= since + SURVEY_TIMEOUTS * node.election_ticks()
+    }
+
+    /// Processes [`Input::Refused`](crate::replica::Input::Refused).
+    pub(crate) fn on_refused(&mut self) {
+        self.recovery.refused_at = Some(self.ticks);
+        self.schedule.hurry();
+    }
+
+    /// Whether a cluster has recently refused this member.
+    pub(crate) fn is_refused(&self, node: &RaftNode) -> bool {
+        self.recovery.refused_at.is_some_and(|at| self.ticks < at + REFUSAL_TIMEOUTS * node.election_ticks())
     }
 
     /// Processes [`Input::Disputed`](crate::replica::Input::Disputed).
@@ -60,8 +73,8 @@ impl Participant {
         from: u64,
         ids: &[u64],
     ) {
-        let own = self.recovery.saved.own.iter().map(|recovery| recovery.id);
-        let disputed: Vec<u64> = own.filter(|id| ids.contains(id) && !node.is_member(from)).collect();
+        let past = self.recovery.past().map(|recovery| recovery.id);
+        let disputed: Vec<u64> = past.filter(|id| ids.contains(id) && !node.is_member(from)).collect();
         for id in disputed {
             self.recovery.dispute(effects, id);
             self.suspect_split(node, now, from, SplitSign::Recovery);
@@ -75,19 +88,25 @@ impl Participant {
         node: &RaftNode,
         effects: &mut Effects,
         own: &Report,
-        mut reports: BTreeMap<u64, &'a Report>,
+        answers: &'a [(u64, Report)],
         Survey { now, is_complete, has_lost_leader }: Survey,
     ) -> BTreeMap<u64, &'a Report> {
-        let found =
-            reports.iter().filter_map(|(from, report)| Some((*from, later_recovery(node, *from, report)?)));
-        let found: Vec<(u64, &Recovery)> = found.collect();
+        let mut reports = by_member(node, answers);
+        for (from, report) in &reports {
+            if report.lists(node.id()) && !self.conflicts.contains(*from) {
+                self.recovery.inherit(effects, report);
+            }
+        }
+        // Surveys overlap, so the answer that has shown a recovery may be missing in this one.
+        let earlier = self.recovery.followed.take().map(|later| (UNLISTED, later));
+        let shown = answers.iter().filter_map(|(from, it)| Some((*from, later_recovery(node, *from, it)?)));
+        let found: Vec<_> = earlier.into_iter().chain(shown).collect();
 
         // Only the old cluster counts. This member may also know members of the recovered one.
         let mut old = reports.clone();
         old.retain(|from, report| {
-            let is_removed = |id: &u64| report.membership.as_ref().is_some_and(|it| it.removed.contains(id));
             !self.conflicts.contains(*from)
-                && found.iter().all(|(_, recovery)| precedes(recovery, is_removed))
+                && found.iter().all(|(sender, later)| sender != from && is_before(report, &later.recovery))
         });
         self.recovery.note_answers(&old, is_complete);
         let others_expect_leader = old.values().any(|report| report.participates && !report.is_stranded);
@@ -98,31 +117,35 @@ impl Participant {
         }
         let expects_leader = others_expect_leader || self.recovery.expects_leader;
 
-        self.recovery.successor = None;
-        for (from, recovery) in &found {
-            let mut known = reports.values().copied().chain([own]).filter_map(|it| it.recoveries.as_ref());
-            if known.any(|it| it.disputed.contains(&recovery.id))
-                || found.len() > 1
-                || (expects_leader && can_elect)
-            {
-                self.recovery.dispute(effects, recovery.id);
-                // The recovered member refuses all messages anyway. The alarm must end when it is stopped.
-                self.conflicts.on_report(*from, false, false);
-                self.suspect_split(node, now, *from, SplitSign::Recovery);
-            } else if recovery.invites && !expects_leader {
-                self.recovery.successor =
-                    Some(Successor { member: *from, lost_entries: lost_entries(node, recovery) });
+        let known = reports.values().copied().chain([own]).chain(found.iter().map(|(_, it)| &it.report));
+        let disputed: Vec<u64> =
+            known.flat_map(|it| &it.recoveries).flat_map(|it| it.disputed.clone()).collect();
+        let is_disputed = (expects_leader && can_elect)
+            || found.iter().any(|(_, later)| {
+                disputed.contains(&later.recovery.id) || found.iter().any(|(_, other)| later.rivals(other))
+            });
+        for (from, later) in found {
+            if is_disputed || later.recovery.invites {
+                reports.remove(&from);
+            }
+            if is_disputed {
+                self.recovery.dispute(effects, later.recovery.id);
+                // The recovered cluster refuses all messages anyway. The alarm must end when it is stopped.
+                self.conflicts.on_report(from, false, false);
+                self.suspect_split(node, now, later.member, SplitSign::Recovery);
+            } else if later.recovery.invites && !expects_leader {
+                self.recovery.followed = Some(later);
             }
             self.schedule.hurry();
         }
-        let disputed = &self.recovery.saved.disputed;
-        reports.retain(|id, _| {
-            !found
-                .iter()
-                .any(|(from, recovery)| from == id && (recovery.invites || disputed.contains(&recovery.id)))
-        });
         reports
     }
+}
+
+/// Keeps one answer of each other member that was asked.
+pub(crate) fn by_member<'a>(node: &RaftNode, answers: &'a [(u64, Report)]) -> BTreeMap<u64, &'a Report> {
+    let others = answers.iter().filter(|(from, _)| ![UNLISTED, node.id()].contains(from));
+    others.map(|(from, report)| (*from, report)).collect()
 }
 
 /// The circumstances of some answers.
@@ -133,12 +156,4 @@ pub(crate) struct Survey {
     pub(crate) is_complete: bool,
     /// Whether this member has been without a leader for longer than an election usually takes.
     pub(crate) has_lost_leader: bool,
-}
-
-fn lost_entries(node: &RaftNode, recovery: &Recovery) -> u64 {
-    let last = node.log().last_position();
-    if (last.term, last.index) <= (recovery.last_term, recovery.last_index) {
-        return 0;
-    }
-    last.index.saturating_sub(recovery.last_index).max(1)
 }

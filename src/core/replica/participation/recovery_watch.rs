@@ -1,18 +1,19 @@
 //! What a member knows about recoveries. `recovery` has the rules.
 
-use crate::proto::peer::{Recoveries, Recovery, Report};
+use crate::proto::peer::{RECOVERIES_MAX, Recoveries, Recovery, Report};
 use crate::replica::effects::Effects;
 use crate::replica::node::RaftNode;
+use crate::replica::participation::recovery_proofs::{LaterRecovery, precedes, proofs_in};
+use crate::replica::state::members::MEMBERS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of recoveries, and of disputes, that a member remembers. A call has space for that many.
-const REMEMBERED_MAX: usize = 16;
-
 /// The recovered member to which this one gives way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Successor {
     /// Its id.
     pub member: u64,
+    /// Where the members of its cluster run.
+    pub peer_urls: Vec<String>,
     /// Number of entries in this member's log that the recovered cluster lacks. They may have been acknowledged.
     pub lost_entries: u64,
 }
@@ -27,8 +28,10 @@ pub(crate) struct RecoveryWatch {
     pub(super) answered: BTreeSet<u64>,
     /// Another candidate, and the tick at which it first asked.
     pub(super) awaited: Option<(u64, u64)>,
-    /// This member gives way unless the rest of the survey contradicts.
-    pub(super) successor: Option<Successor>,
+    /// The tick at which another member last refused this one as removed.
+    pub(super) refused_at: Option<u64>,
+    /// This member gives way to that recovery, unless the rest of a survey contradicts.
+    pub(super) followed: Option<LaterRecovery>,
 }
 
 impl RecoveryWatch {
@@ -40,12 +43,45 @@ impl RecoveryWatch {
         !self.expects_leader
     }
 
-    pub(crate) fn successor(&self) -> Option<Successor> {
-        self.successor
+    pub(crate) fn successor(&self, node: &RaftNode) -> Option<Successor> {
+        let LaterRecovery { member, recovery, report } = self.followed.as_ref()?;
+        let members = report.membership.iter().flat_map(|it| &it.members).map(|it| &it.peer_urls);
+        let listed = node.state().members.get(member).map(|info| &info.peer_urls);
+        let peer_urls = listed.into_iter().chain(members).flatten().take(MEMBERS_MAX).cloned().collect();
+        Some(Successor { member: *member, peer_urls, lost_entries: lost_entries(node, recovery) })
+    }
+
+    /// The recoveries from which the cluster of this member descends.
+    pub(crate) fn past(&self) -> impl Iterator<Item = &Recovery> {
+        self.saved.own.iter().chain(self.saved.proofs.iter().flat_map(|proof| &proof.recovery))
+    }
+
+    pub(super) fn is_past(&self, id: u64) -> bool {
+        self.past().any(|recovery| recovery.id == id)
+    }
+
+    /// Keeps the proofs in the report of another member of this cluster, and the disputes about them.
+    pub(super) fn inherit(&mut self, effects: &mut Effects, report: &Report) {
+        let mut proofs = self.saved.proofs.clone();
+        for (proof, _) in proofs_in(report) {
+            if !proofs.contains(proof) {
+                proofs.insert(0, proof.clone());
+            }
+        }
+        proofs.sort_by_key(|proof| proof.recovery.as_ref().map(|recovery| recovery.last_term));
+        proofs.drain(..proofs.len().saturating_sub(RECOVERIES_MAX));
+        effects.recoveries |= proofs != self.saved.proofs;
+        self.saved.proofs = proofs;
+
+        for id in report.recoveries.iter().flat_map(|recoveries| &recoveries.disputed) {
+            if self.is_past(*id) {
+                self.dispute(effects, *id);
+            }
+        }
     }
 
     pub(crate) fn on_leader_known(&mut self) {
-        (self.expects_leader, self.awaited, self.successor) = (true, None, None);
+        (self.expects_leader, self.awaited, self.refused_at, self.followed) = (true, None, None, None);
         self.answered.clear();
     }
 
@@ -54,7 +90,7 @@ impl RecoveryWatch {
     pub(crate) fn restore(&mut self, node: &RaftNode, effects: &mut Effects, mut saved: Recoveries) {
         let count = saved.own.len();
         saved.own.retain(|recovery| !precedes(recovery, |id| node.state().removed.contains(id)));
-        saved.own.drain(..saved.own.len().saturating_sub(REMEMBERED_MAX));
+        saved.own.drain(..saved.own.len().saturating_sub(RECOVERIES_MAX));
         effects.recoveries |= saved.own.len() != count;
         self.saved = saved;
     }
@@ -63,7 +99,7 @@ impl RecoveryWatch {
         let disputed = &mut self.saved.disputed;
         if !disputed.contains(&id) {
             disputed.push(id);
-            disputed.drain(..disputed.len().saturating_sub(REMEMBERED_MAX));
+            disputed.drain(..disputed.len().saturating_sub(RECOVERIES_MAX));
             (effects.recoveries, effects.publish, effects.ask_members) = (true, true, true);
         }
     }
@@ -78,18 +114,10 @@ impl RecoveryWatch {
     }
 }
 
-/// Whether a state is from before a recovery. Each later one has removed all members that the recovery abandoned.
-pub(super) fn precedes(recovery: &Recovery, is_removed: impl Fn(&u64) -> bool) -> bool {
-    !recovery.abandoned.iter().all(is_removed)
-}
-
-/// Returns the first recovery of a listed member that has left this one behind.
-pub(crate) fn later_recovery<'a>(node: &RaftNode, from: u64, report: &'a Report) -> Option<&'a Recovery> {
-    // A member that was dropped before the recovery may return with its data, if that has nothing newer.
-    let has_returned = report.membership.as_ref()?.members.iter().any(|member| member.id == node.id());
-    if has_returned || node.state().incarnation_of(from) == 0 {
-        return None;
+fn lost_entries(node: &RaftNode, recovery: &Recovery) -> u64 {
+    let last = node.log().last_position();
+    if (last.term, last.index) <= (recovery.last_term, recovery.last_index) {
+        return 0;
     }
-    let mut own = report.recoveries.as_ref()?.own.iter();
-    own.find(|recovery| precedes(recovery, |id| node.state().removed.contains(id)))
+    last.index.saturating_sub(recovery.last_index).max(1)
 }

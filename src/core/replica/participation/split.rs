@@ -36,7 +36,7 @@
 //! - A member dies while another one is being removed. The leader checks who runs only when it gets
 //!   the request, so this can cost the quorum.
 //! - After a recovery, a majority of the old members starts again, and is a second cluster. That happens
-//!   after `-force-new-cluster`, or if they do not reach the recovered member.
+//!   after `-force-new-cluster`, or if they get no proof of the recovery (`recovery_proofs`).
 
 use crate::proto::peer::{LeaderStatus, Position, Report};
 use crate::replica::borrowed;
@@ -199,6 +199,11 @@ impl Participant {
         let introduced = self.introductions.members();
         effects.split |=
             self.conflicts.update_alarm(now, |id| node.is_member(id) || introduced.contains_key(&id));
+    }
+
+    /// Whether the alarm is about a running cluster. A conflict also lasts after its member has stopped.
+    pub(crate) fn meets_second_cluster(&self) -> bool {
+        self.split().is_some_and(|split| matches!(split.sign, SplitSign::Founding | SplitSign::Recovery))
     }
 
     pub(crate) fn split(&self) -> Option<Split> {

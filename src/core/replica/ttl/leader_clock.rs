@@ -140,6 +140,11 @@ impl LeaderClock {
         self.limit = Some(self.limit.map_or(limit, |other| other.min(limit)));
     }
 
+    /// Lowers that limit to the present reading.
+    pub(crate) fn stop(&mut self, now: Duration) {
+        self.limit = Some(self.read(now));
+    }
+
     /// Returns when the reading will be `time`, by the monotonic clock of this member. `None` if the
     /// clock may stop before that.
     pub(crate) fn when(&self, time: ClusterTime) -> Option<Duration> {

@@ -5,7 +5,7 @@ use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::ttl::early_acks::EarlyAcks;
 use crate::replica::ttl::leader_clock::LeaderClock;
-use crate::replica::ttl::outage::StallDetector;
+use crate::replica::ttl::outage::{AwaitedMachines, StallDetector};
 use crate::replica::ttl::shortest_ttl::ShortestTtl;
 use crate::store::v3::Lease;
 use crate::store::{ClusterTime, RESTARTED_TTL_MAX};
@@ -30,6 +30,8 @@ pub(crate) struct Lessor {
     shortest_ttl: ShortestTtl,
     early_acks: EarlyAcks,
     stalls: StallDetector,
+    /// The clock is stopped until they have returned.
+    machines: Option<AwaitedMachines>,
     /// There may have been an outage, and this leader has not restarted the TTLs yet.
     must_restart: bool,
     /// The index of the last entry that restarts them.
@@ -41,13 +43,23 @@ pub(crate) struct Lessor {
 }
 
 impl Lessor {
-    pub(super) fn new(node: &RaftNode, clock: LeaderClock, must_restart: bool, now: Duration) -> Self {
+    pub(super) fn new(
+        node: &RaftNode,
+        mut clock: LeaderClock,
+        must_restart: bool,
+        machines: Option<AwaitedMachines>,
+        now: Duration,
+    ) -> Self {
+        if machines.is_some() {
+            clock.stop(now);
+        }
         let grace = node.config().tick * EXPIRY_GRACE_TICKS;
         Self {
             shortest_ttl: ShortestTtl::new(&node.state().store, clock.read(now)),
             clock,
             early_acks: EarlyAcks::default(),
             stalls: StallDetector::new(node, now),
+            machines,
             must_restart,
             restart_index: 0,
             expiry_index: 0,
@@ -74,6 +86,9 @@ impl Lessor {
         self.clock.advance_limit(node.applied(), node.config().tick, awaited, now);
         for (renewed_at, ttl) in self.early_acks.unanswered() {
             self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
+        }
+        if self.machines.is_some() {
+            self.clock.stop(now);
         }
     }
 
@@ -121,6 +136,7 @@ impl Lessor {
         let state = node.state();
         self.shortest_ttl
             .forget_before(state.next_deadline().map_or(state.time, |next| next.min(state.time)));
+        self.machines.take_if(|machines| machines.is_over(node, peers, now));
         let is_restarting = self.must_restart || node.applied() < self.restart_index;
         self.must_restart |= self.stalls.tick(node, is_restarting, now) && state.restarts_ttls();
         self.early_acks.tick(node, peers, now) || self.must_restart || is_restarting

@@ -74,12 +74,14 @@ pub(crate) mod renewals;
 mod revocations;
 mod shortest_ttl;
 
+use crate::proto::peer::Recovery;
 use crate::replica::config::Recovered;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
 use crate::replica::ttl::clock::Clock;
 use crate::replica::ttl::early_ack_note::EarlyAckNote;
 use crate::replica::ttl::lessor::Lessor;
+use crate::replica::ttl::outage::AwaitedMachines;
 use crate::store::ClusterTime;
 use std::time::Duration;
 
@@ -110,13 +112,21 @@ impl Ttl {
 
     /// Creates the lessor of this leader. The leader must have applied an entry of its term, and so all
     /// earlier entries: only then does it know the latest time in the log. It last heard from another
-    /// leader at `last_contact`.
-    pub(crate) fn promote(&self, node: &RaftNode, last_contact: Option<Duration>, now: Duration) -> Lessor {
+    /// leader at `last_contact`. `recovery` is the last one of its cluster.
+    pub(crate) fn promote(
+        &self,
+        node: &RaftNode,
+        last_contact: Option<Duration>,
+        recovery: Option<&Recovery>,
+        now: Duration,
+    ) -> Lessor {
         let (term, state) = (node.status().term, node.state());
         assert_eq!(state.applied.term, term, "a leader starts its clock after its first entry");
         let must_restart = self.early_ack_note.has_open_early_acks()
             || (state.restarts_ttls() && outage::preceded_election(node, last_contact, now));
-        Lessor::new(node, self.clock.lead(term, state.time, now), must_restart, now)
+        let clock = self.clock.lead(term, state.time, now);
+        let machines = recovery.and_then(|recovery| AwaitedMachines::after(recovery, clock.read(now), now));
+        Lessor::new(node, clock, must_restart, machines, now)
     }
 
     /// Keeps the last reading of a leader that steps down.

@@ -15,8 +15,14 @@
 //! So the TTLs can also begin again after an ordinary election: if a voter has just started, if the new leader was
 //! cut off itself, or if the old one had open early acknowledgements. If the new leader was frozen during an
 //! outage, it may not notice that outage, and the TTLs only pause.
+//!
+//! After a recovery, the outage lasts for a client until its own daemon has copied the keys. So the clock stays
+//! stopped until then ([`AwaitedMachines`]), and the TTLs that have begun again are still whole.
 
+use crate::proto::peer::Recovery;
 use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
+use crate::store::ClusterTime;
 use std::time::Duration;
 
 /// The length of an outage, in election timeouts. An ordinary election takes at most two.
@@ -29,6 +35,16 @@ const STALL_TIMEOUTS: u32 = 4;
 /// leader then waits [`LARGE_FACTOR`] times as long.
 const LARGE_BYTES: usize = 256 << 10;
 const LARGE_FACTOR: u32 = 2;
+
+/// How long a leader waits for the machines that answered before a recovery. One that finds the cluster full never
+/// becomes a member.
+const RETURN_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The same while a member is connected, and has not copied the keys yet.
+const COPY_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// Such a member may lose its connection for this long.
+const RECONNECT_TIME: Duration = Duration::from_secs(15);
 
 /// Whether a new leader, which last heard from a leader at `last_contact`, ends an outage.
 pub(super) fn preceded_election(node: &RaftNode, last_contact: Option<Duration>, now: Duration) -> bool {
@@ -59,5 +75,35 @@ impl StallDetector {
             *self = Self::new(node, now);
         }
         is_outage
+    }
+}
+
+/// The machines that must join a recovered cluster before its clock runs.
+#[derive(Debug)]
+pub(super) struct AwaitedMachines {
+    peer_urls: Vec<String>,
+    since: Duration,
+    until: Duration,
+}
+
+impl AwaitedMachines {
+    /// `None` if the clock has run since the recovery. So a new leader continues the wait of the one before it.
+    pub(super) fn after(recovery: &Recovery, time: ClusterTime, now: Duration) -> Option<Self> {
+        (recovery.time_ms == time.0 && !recovery.awaited_urls.is_empty()).then(|| Self {
+            peer_urls: recovery.awaited_urls.clone(),
+            since: now,
+            until: now + RETURN_TIME_MAX,
+        })
+    }
+
+    pub(super) fn is_over(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
+        let state = node.state();
+        let serves = |id: &u64| state.incarnation_of(*id) != 0 && node.matched(*id) > 0;
+        let has_returned =
+            |url| state.members.iter().any(|(id, info)| info.peer_urls.contains(url) && serves(id));
+        if state.members.keys().any(|id| peers.is_connected(*id) && !serves(id)) {
+            self.until = self.until.max(now + RECONNECT_TIME).min(self.since + COPY_TIME_MAX);
+        }
+        self.peer_urls.iter().all(has_returned) || now >= self.until
     }
 }

@@ -89,6 +89,8 @@ pub enum Bug {
     FlagActsAtEachStart,
     /// Two foundings with the same settings cannot be told apart (Quorate 0.6.0).
     FoundingsAlike,
+    /// Only the recovered member can show its recovery to the lost voters (Quorate 0.7.0).
+    OnlySurvivorProves,
 }
 
 impl Bug {
@@ -99,6 +101,7 @@ impl Bug {
             Self::SilentVoterObjects => Some("is suspended without a cause"),
             Self::FlagActsAtEachStart => Some("a restart has split the cluster"),
             Self::FoundingsAlike => Some("the last copy of the acknowledged write"),
+            Self::OnlySurvivorProves => Some("the lost voters have elected a leader"),
             _ => None,
         }
     }
@@ -146,6 +149,7 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::SilentVoterObjects,
     Bug::FlagActsAtEachStart,
     Bug::FoundingsAlike,
+    Bug::OnlySurvivorProves,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -172,6 +176,11 @@ impl Options {
                 let first = if bug == Bug::FoundingsAlike { Error::EmptiesList } else { Error::LeavesFlag };
                 let errors = Some(Errors { has_list: true, is_calm: seed.is_multiple_of(2), first });
                 Self { errors, has_peers: false, members: 3, ..self.with_errors(seed) }
+            }
+            Bug::OnlySurvivorProves => {
+                // Each third seed has no random faults.
+                let calm = self.with_errors(3 * seed);
+                Self { errors: calm.errors.map(|it| Errors { first: Error::LosesQuorum, ..it }), ..calm }
             }
             _ => self,
         };

@@ -37,6 +37,7 @@ const REQUIRED_IN_A_GROUP: &[&str] = &[
 const REQUIRED_WITH_ERRORS: &[&str] = &[
     "clusters that report each other",
     "lost voters that start after a recovery",
+    "lost voters that start while the survivor is away",
     "machines that found from a list",
     "members that give way",
     "members that give way with newer entries",
@@ -154,6 +155,7 @@ const RARE: &[&str] = &[
     "keys not dropped: snapshot unneeded",
     "long silences of the service",
     "lost voters that start after a recovery",
+    "lost voters that start while the survivor is away",
     "machines restored from a copy",
     "machines restored with overwritten entries",
     "machines that register as founders",

@@ -74,9 +74,7 @@ excuses! {
     RecoveryNeedsStops: "Each survivor refuses to continue alone, until the operator has stopped the others.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
     SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",
-        [Faults 1, Restored 1, ShortMemory 1, Fleet 2];
-    ListLeadsNowhere: "No machine of the list is in the remaining cluster, so machines outside cannot find it.",
-        [Errors 17];
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     OnlyVoterIsFaster: "The only voter starts after a recovery, and its election timeout ends before its first survey.",
         [Errors 2];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",

@@ -4,7 +4,9 @@ use crate::clock::Clock;
 use crate::disk::{Copy, Disk};
 use quorate_core::proto::command::{Operation, request::Body};
 use quorate_core::proto::peer::Report;
-use quorate_core::replica::{COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State};
+use quorate_core::replica::{
+    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State, Survivors,
+};
 use quorate_core::store::Store;
 use raft::eraftpb::{ConfState, Message};
 use std::collections::{BTreeSet, VecDeque};
@@ -68,7 +70,7 @@ pub struct Member {
     /// Its settings have `-force-new-cluster`.
     pub has_flag: bool,
     /// The process restarts for `quorate recover`.
-    pub must_recover: bool,
+    pub must_recover: Option<Survivors>,
     /// An older copy of the disk.
     pub copy: Option<Copy>,
     /// The disk was restored from `copy`, and still lacks entries that the member acknowledged.
@@ -117,7 +119,7 @@ impl Member {
             deceived: false,
             upgraded: true,
             has_flag: false,
-            must_recover: false,
+            must_recover: None,
             copy: None,
             restored: false,
             stopped: false,

@@ -36,9 +36,14 @@ pub enum Wire {
     Hello,
     /// The receiver refuses messages of the sender.
     Refused,
+    /// The same, because the sender was removed.
+    Removed,
     /// A request for a report, see `Effects::ask_members`.
     ReportRequest,
     Report(Box<Report>),
+    /// The same two, if the asker expects another member at this address, or none.
+    UnlistedRequest,
+    UnlistedReport(Box<Report>),
 }
 
 pub struct Packet {

@@ -17,6 +17,7 @@ mod lies;
 mod lifecycle;
 mod list;
 mod lost_quorum;
+mod lost_voters;
 mod machines;
 mod many_leases;
 mod memory;
@@ -272,28 +273,7 @@ impl World {
             }
             let Packet { from, to, wire } = packet;
             let arrives = member.replica.is_some() && !self.network.is_cut(from, to);
-            if arrives && matches!(wire, Wire::Hello | Wire::ReportRequest) {
-                self.identify(at, from);
-            }
-            match wire {
-                Wire::ReportRequest => {
-                    if arrives {
-                        self.send_report(at, from);
-                    }
-                    continue;
-                }
-                Wire::Report(report) => {
-                    if arrives {
-                        self.receive_report(at, from, *report);
-                    }
-                    continue;
-                }
-                Wire::Refused => {
-                    self.input(at, Input::UnverifiedClaim);
-                    continue;
-                }
-                _ => {}
-            }
+            let Some(wire) = self.shake_hands(at, from, wire, arrives) else { continue };
             let lost = !arrives || !self.accepts(from, to);
             let input = match wire {
                 Wire::SnapshotSent(ok) => Input::SnapshotSent { peer: from, ok },
@@ -311,7 +291,13 @@ impl World {
                     }
                     Input::Snapshot { message, state: Box::new(v3::loaded_by(&self.options, to, *state)) }
                 }
-                Wire::Hello | Wire::ReportRequest | Wire::Report(_) | Wire::Refused => continue,
+                Wire::Hello
+                | Wire::ReportRequest
+                | Wire::Report(_)
+                | Wire::UnlistedRequest
+                | Wire::UnlistedReport(_)
+                | Wire::Refused
+                | Wire::Removed => continue,
                 _ if lost => continue,
                 Wire::Connected => Input::Connected { peer: from },
                 Wire::Frame(frame) => {

@@ -1,6 +1,6 @@
 //! Which member may continue alone, and what the others do then. The members 1 to 3 vote, and 4 is a standby.
 
-use crate::proto::peer::Report;
+use crate::proto::peer::{RecoveryProof, Report};
 use crate::replica::*;
 use crate::store::HistoryLimits;
 use raft::eraftpb::{ConfState, HardState, Message, MessageType};
@@ -12,6 +12,7 @@ const SUPERSEDED: Participation = Participation::Ended(Problem::Superseded);
 fn state_at(index: u64) -> State {
     let info = |id| MemberInfo {
         name: format!("m{id}"),
+        peer_urls: vec![format!("u{id}")],
         incarnation: id,
         standby: id == 4,
         ..MemberInfo::default()
@@ -47,18 +48,27 @@ fn member(id: u64, index: u64) -> Replica {
 }
 
 fn member_with(id: u64, state: State) -> Replica {
-    let (base, hard_state) =
-        (state.applied, HardState { term: 2, commit: state.applied.index, ..HardState::default() });
+    let (base, hard_state) = (
+        state.applied,
+        HardState { term: state.applied.term.max(2), commit: state.applied.index, ..HardState::default() },
+    );
     start(id, Recovered { state, base, entries: vec![], hard_state, clock: None, lost_entries: false })
 }
 
 /// A member that has continued alone after the index 10. The recovery has its id.
 fn survivor(id: u64, invites: bool) -> Replica {
     let state = state_at(10);
-    let order = Survivor { id, peer_urls: vec![], highest: state.applied, recovery: id, invites };
+    let order = Survivor {
+        id,
+        peer_urls: vec![],
+        highest: state.applied,
+        recovery: id,
+        invites,
+        answering_urls: vec![],
+    };
     let (alone, recovery) = order.continue_alone(state);
     let mut survivor = start(id, alone);
-    survivor.restore_recoveries(Recoveries { own: vec![recovery], disputed: vec![] });
+    survivor.restore_recoveries(Recoveries { own: vec![recovery], ..Recoveries::default() });
     survivor
 }
 
@@ -72,6 +82,34 @@ fn electing(id: u64) -> (u64, Report) {
 
 fn recovered(id: u64) -> (u64, Report) {
     (id, survivor(id, true).report())
+}
+
+/// The proof of the recovery of member 4.
+fn proof() -> RecoveryProof {
+    let recovery = survivor(4, true).recoveries().own.first().cloned();
+    RecoveryProof {
+        recovery,
+        member: 4,
+        incarnation: 4,
+        peer_urls: vec!["u4".into()],
+        ..RecoveryProof::default()
+    }
+}
+
+/// A member that has joined member 4 after its recovery.
+fn heir(id: u64) -> Replica {
+    let mut state = survivor(4, true).state().clone();
+    let heirs =
+        [8, 9].map(|id| (id, MemberInfo { peer_urls: vec![format!("u{id}")], ..MemberInfo::default() }));
+    std::sync::Arc::make_mut(&mut state.members).extend(heirs);
+    state.membership.learners = vec![8, 9];
+    member_with(id, state)
+}
+
+/// The report of such a member.
+fn witness(proof: RecoveryProof) -> (u64, Report) {
+    let recoveries = Some(Recoveries { proofs: vec![proof], ..Recoveries::default() });
+    (UNLISTED, Report { recoveries, is_stranded: false, ..heir(8).report() })
 }
 
 fn survey(member: &mut Replica, reports: Vec<(u64, Report)>, complete: bool) {
@@ -98,6 +136,8 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
         (1, 10, vec![recovered(4)], Err(Obstacle::Recovered("m4".into()))),
         (1, 10, vec![(4, disowning)], Err(Obstacle::Disowned("m4".into()))),
         (1, 1, vec![], Err(Obstacle::NoData)),
+        (4, 1, vec![stranded(1, 1)], Err(Obstacle::NoData)),
+        (1, 10, vec![witness(proof())], Err(Obstacle::Recovered("m4".into()))),
     ] {
         let missing = member(id, index).assess_recovery(&reports).map(|survivors| survivors.missing.len());
         assert_eq!(missing, expected, "member {id} at {index}");
@@ -241,7 +281,7 @@ fn a_member_that_gives_way_counts_its_newer_entries() {
     for (index, lost_entries) in [(9, 0), (10, 0), (12, 2)] {
         let mut member = member(1, index);
         survey(&mut member, vec![recovered(4)], true);
-        assert_eq!(member.successor(), Some(Successor { member: 4, lost_entries }));
+        assert_eq!(member.successor().map(|it| (it.member, it.lost_entries)), Some((4, lost_entries)));
     }
 }
 
@@ -293,5 +333,91 @@ fn the_alarm_about_an_unlisted_member_ends_when_that_is_gone() {
         member.step(NOW, Input::Tick);
         member.flush(NOW).unwrap();
         assert_eq!(member.split().is_some(), has_alarm);
+    }
+}
+
+#[test]
+fn any_member_proves_a_recovery_that_a_listed_member_has_signed_at_its_listed_address() {
+    let forced = survivor(4, false).recoveries().own.first().cloned();
+    let without_state =
+        |last_index| (UNLISTED, Report { membership: None, last_index, ..witness(proof()).1 });
+    for (case, report, gives_way) in [
+        ("the proof", witness(proof()), true),
+        ("an empty newcomer", without_state(0), true),
+        ("a member with older data", without_state(5), false),
+        ("a copy", witness(RecoveryProof { peer_urls: vec!["copy".into()], ..proof() }), false),
+        ("another key", witness(RecoveryProof { incarnation: 5, ..proof() }), false),
+        ("an unknown member", witness(RecoveryProof { member: 7, ..proof() }), false),
+        ("the flag", witness(RecoveryProof { recovery: forced, ..proof() }), false),
+        ("no signature", (UNLISTED, recovered(4).1), false),
+    ] {
+        let mut member = member(1, 10);
+        survey(&mut member, vec![report, stranded(2, 10)], true);
+        let found = (member.participation() == SUPERSEDED, receive(&mut member, MessageType::MsgRequestVote));
+        assert_eq!(found, (gives_way, !gives_way), "{case}");
+    }
+}
+
+#[test]
+fn a_member_that_has_seen_a_proof_never_votes_although_the_next_answers_lack_it() {
+    let mut member = member(1, 10);
+    survey(&mut member, vec![witness(proof()), recovered(4), witness(proof())], false);
+    for _ in 0..2 {
+        survey(&mut member, vec![stranded(2, 10)], false);
+        assert!(!receive(&mut member, MessageType::MsgRequestVote));
+        tick(&mut member, 30);
+    }
+    survey(&mut member, vec![stranded(2, 10)], true);
+    assert_eq!(member.participation(), SUPERSEDED);
+    assert!(member.successor().unwrap().peer_urls.contains(&"u9".to_owned()));
+}
+
+#[test]
+fn the_recovered_cluster_passes_on_its_proof_and_a_dispute() {
+    for is_disputed in [false, true] {
+        let (mut first, mut second, mut old) = (heir(8), heir(9), member(1, 10));
+        survey(&mut first, vec![(4, witness(proof()).1)], true);
+        if is_disputed {
+            first.step(NOW, Input::Disputed { from: 2, recoveries: vec![4] });
+        }
+        survey(&mut second, vec![(8, first.report())], true);
+        assert_eq!(second.recoveries().proofs, [proof()]);
+        assert_eq!((second.split(), second.roster().disputed), (None, vec![]));
+
+        survey(&mut old, vec![(3, second.report())], true);
+        assert_eq!((old.participation() == SUPERSEDED, old.recoveries().proofs.len()), (!is_disputed, 0));
+    }
+}
+
+#[test]
+fn a_refused_member_offers_no_recovery_and_votes_only_after_a_complete_survey() {
+    let mut member = member(1, 10);
+    tick(&mut member, 25);
+    member.step(NOW, Input::Refused);
+    for (ticks, obstacle) in [(0, Some(Obstacle::Refused)), (299, Some(Obstacle::Refused)), (1, None)] {
+        tick(&mut member, ticks);
+        assert_eq!(member.assess_recovery(&[]).err(), obstacle);
+        assert!(!receive(&mut member, MessageType::MsgRequestVote));
+    }
+    // The refusal may have come from a copy.
+    survey(&mut member, vec![stranded(2, 10)], true);
+    assert!(receive(&mut member, MessageType::MsgRequestVote));
+}
+
+#[test]
+fn an_abandoned_member_without_entries_trusts_only_the_listed_address_of_the_recovered_one() {
+    let mut of_others = recovered(4);
+    of_others.1.recoveries.as_mut().unwrap().own[0].abandoned = vec![2, 3];
+    for (report, gives_way) in [
+        (recovered(4), true),
+        (of_others, false),
+        ((UNLISTED, recovered(4).1), false),
+        (witness(proof()), false),
+    ] {
+        let mut state = state_at(1);
+        std::sync::Arc::make_mut(&mut state.members).get_mut(&4).unwrap().incarnation = 0;
+        let mut member = member_with(1, state);
+        survey(&mut member, vec![report], true);
+        assert_eq!(member.participation() == SUPERSEDED, gives_way);
     }
 }

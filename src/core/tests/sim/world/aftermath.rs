@@ -14,6 +14,9 @@ use std::cmp::Reverse;
 /// Time for a survey at its longest interval, on a slow clock.
 const SURVEY_INTERVAL_MS: u64 = 3_000;
 
+/// Nothing expires for this long after a recovery, if a machine that answered gets no place.
+const RETURN_MS: u64 = 60_000;
+
 /// The keys that never expire, with their values.
 fn lasting_keys(state: &State) -> Vec<(Key, Bytes)> {
     let lasting = state.store.nodes().filter(|node| node.deadline().is_none() && node.lease() == 0);
@@ -67,7 +70,8 @@ impl World {
                     self.lose(at);
                 }
             }
-            self.step_for(self.stranded_ms());
+            // The survivor remembers for a while that they have refused it.
+            self.step_for(6 * self.stranded_ms());
             recovered = self.recover(&[newest]).pop();
         }
         let at = recovered.expect("the last survivor must be able to continue");
@@ -86,6 +90,7 @@ impl World {
         self.check_followers();
         self.stop_outsiders(keeper);
         self.remove_causes_of_alarms(keeper);
+        self.reinstall_list();
         if !self.heals() {
             let id = self.add_machine();
             self.change(
@@ -103,6 +108,10 @@ impl World {
             assert!(self.now < deadline, "the remaining cluster accepts no write");
             self.write_to_ledger();
             self.step_for(5 * TICK_MS);
+        }
+        let held_until = self.now + RETURN_MS;
+        while self.now < held_until && self.newest_state().is_some_and(|it| it.next_deadline().is_some()) {
+            self.step_for(10 * TICK_MS);
         }
         self.wait_until_converged().unwrap_or_else(|problem| panic!("the remaining cluster {problem}"));
 
@@ -184,14 +193,15 @@ impl World {
             }
             self.lose(at);
         }
+    }
 
-        let at_list = |member: &Member| self.is_in_list(member.id) && self.belongs_to(member, keeper);
-        if self.has_list() && !self.members.iter().any(at_list) {
-            for at in 0..self.members.len() {
-                if self.is_outside(self.members[at].id) {
-                    self.excuse(Excuse::ListLeadsNowhere);
-                    self.lose(at);
-                }
+    /// If no machine of the list is left, the operator installs them again. They must find the cluster.
+    fn reinstall_list(&mut self) {
+        if self.has_list() && !self.living().any(|member| self.is_in_list(member.id)) {
+            self.coverage.note("lists that are installed again");
+            for address in 1..=self.options.members {
+                let id = self.add_machine_at(address);
+                self.start_machine(id);
             }
         }
     }

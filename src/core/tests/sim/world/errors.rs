@@ -1,12 +1,11 @@
 //! An operator of a fleet who errs. A run has up to three of the errors below. Afterwards, all machines
 //! start and meet, and two clusters that can find each other must both report that.
 
-use super::handshake::SURVEY_MS;
 use super::{TICK_MS, World};
 use crate::excuses::Excuse;
 use crate::member::Member;
 use crate::options::{Error, Errors};
-use quorate_core::replica::Replica;
+use quorate_core::replica::{Recovery, Replica};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use std::collections::BTreeMap;
@@ -18,14 +17,16 @@ const MEETING_MS: u64 = 12_000;
 const REPORT_MS: u64 = 20_000;
 
 /// The usual time between two writes.
-const WRITE_EVERY_MS: u64 = 300;
+pub(super) const WRITE_EVERY_MS: u64 = 300;
 
 #[derive(Default)]
 pub(super) struct Effects {
     /// Links that stay cut, whatever the random partitions do.
     cuts: Vec<(u64, u64)>,
-    /// When the recovered member has saved the dispute of each recovery.
-    pub(super) disputed_at: BTreeMap<u64, u64>,
+    /// All recoveries, with the ids of their members.
+    pub(super) recoveries: Vec<(u64, Recovery)>,
+    /// When each member has saved the dispute of each recovery.
+    pub(super) disputed_at: BTreeMap<(u64, u64), u64>,
 }
 
 impl World {
@@ -80,7 +81,7 @@ impl World {
         self.live_and_write(ms, WRITE_EVERY_MS);
     }
 
-    fn live_and_write(&mut self, ms: u64, write_every_ms: u64) {
+    pub(super) fn live_and_write(&mut self, ms: u64, write_every_ms: u64) {
         let has_faults = self.options.errors.is_some_and(|errors| !errors.is_calm);
         let (end, mut write_at) = (self.now + ms, self.now);
         while self.now < end {
@@ -99,7 +100,7 @@ impl World {
     }
 
     /// The members that run, in a random order.
-    fn running(&mut self) -> Vec<usize> {
+    pub(super) fn running(&mut self) -> Vec<usize> {
         let mut running: Vec<usize> =
             (0..self.members.len()).filter(|at| self.members[*at].replica.is_some()).collect();
         running.shuffle(&mut self.rng);
@@ -114,11 +115,11 @@ impl World {
         if self.members[at].replica.is_some() {
             self.stop(at, u64::MAX, true);
         }
-        (self.members[at].down_until, self.members[at].must_recover) = (u64::MAX, false);
+        (self.members[at].down_until, self.members[at].must_recover) = (u64::MAX, None);
     }
 
     /// Switches off a majority of the voters of any cluster. They keep their disks.
-    fn switch_off_quorum(&mut self) -> Vec<usize> {
+    pub(super) fn switch_off_quorum(&mut self) -> Vec<usize> {
         let Some(any) = self.leaders().into_iter().chain(self.running()).next() else { return vec![] };
         let mut voters = self.state_of(any).membership.voters.clone();
         voters.shuffle(&mut self.rng);
@@ -135,30 +136,6 @@ impl World {
         for at in machines {
             self.members[*at].down_until = self.now + self.rng.random_range(1..ms);
         }
-    }
-
-    /// The lost voters start after the recovery, and reach the recovered member. So they must elect nobody.
-    fn recover_by_the_book(&mut self) {
-        let off = self.switch_off_quorum();
-        self.live_and_write(self.stranded_ms(), WRITE_EVERY_MS);
-        let survivors = self.running();
-        let recovered = self.recover(&survivors);
-        assert_eq!(recovered.len(), 1, "exactly one survivor may continue");
-        self.live_up_to(5_000);
-        self.switch_on_within(&off, 300);
-
-        let end = self.now + self.stranded_ms();
-        while self.now < end {
-            self.step(self.now + TICK_MS);
-            if off.iter().any(|at| self.members[*at].leads()) {
-                let is_hasty = off.len() == 1 && self.options.election_ticks * TICK_MS < SURVEY_MS;
-                assert!(is_hasty, "the lost voters have elected a leader");
-                return self.excuse(Excuse::OnlyVoterIsFaster);
-            }
-        }
-        self.check_followers();
-        assert!(off.iter().all(|at| self.members[*at].stopped), "a lost voter has not given way");
-        self.coverage.note("lost voters that start after a recovery");
     }
 
     /// The operator repeats the command on any machines, while the lost voters may start at any moment.
@@ -228,7 +205,7 @@ impl World {
         }
     }
 
-    fn empty_machine(&mut self, at: usize) {
+    pub(super) fn empty_machine(&mut self, at: usize) {
         let id = self.members[at].id;
         if !self.operator.lost.contains(&id) {
             self.lose(at);

@@ -7,8 +7,10 @@ use super::lies::LIAR;
 use crate::bugs::Bug;
 use crate::excuses::Excuse;
 use crate::network::{Packet, Wire};
-use quorate_core::proto::peer::Report;
-use quorate_core::replica::{Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token};
+use quorate_core::proto::peer::{RecoveryProof, Report};
+use quorate_core::replica::{
+    Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token, UNLISTED,
+};
 use raft::eraftpb::{EntryType, Message, MessageType};
 use rand::RngExt as _;
 
@@ -37,6 +39,7 @@ impl World {
             return false;
         }
         let admitted = replica.roster().admits(from, sender.incarnation, sender.versions().newest);
+        let wire = if admitted == Err(Refused::Removed) { Wire::Removed } else { Wire::Refused };
         let admitted = match admitted {
             Ok(()) => true,
             Err(Refused::Replaced) => self.has_bug(Bug::WipedMemberContinues),
@@ -49,7 +52,7 @@ impl World {
         };
         if !admitted {
             self.input(at, Input::UnverifiedClaim);
-            self.network.deliver_at(Packet { from: to, to: from, wire: Wire::Refused }, self.now + 1);
+            self.network.deliver_at(Packet { from: to, to: from, wire }, self.now + 1);
             return false;
         }
         // The receiver looks for the sender at its address, once for each run of its process.
@@ -64,10 +67,33 @@ impl World {
         true
     }
 
-    /// Tells a member which data directory a caller expects, and which recoveries it disputes.
-    pub(super) fn identify(&mut self, at: usize, from: u64) {
-        let incarnation = self.members[(from - 1) as usize].incarnation_of(at as u64 + 1);
-        self.input(at, Input::Called { from, incarnation, verified: self.options.certificates });
+    /// Processes what needs no admission, and returns the rest.
+    pub(super) fn shake_hands(&mut self, at: usize, from: u64, wire: Wire, arrives: bool) -> Option<Wire> {
+        if arrives && matches!(wire, Wire::Hello | Wire::ReportRequest) {
+            let incarnation = self.members[(from - 1) as usize].incarnation_of(at as u64 + 1);
+            self.input(at, Input::Called { from, incarnation, verified: self.options.certificates });
+        }
+        if arrives && matches!(wire, Wire::Hello | Wire::ReportRequest | Wire::UnlistedRequest) {
+            self.name_disputes(at, from);
+        }
+        match wire {
+            Wire::Refused => self.input(at, Input::UnverifiedClaim),
+            Wire::Removed => self.input(at, Input::Refused),
+            Wire::ReportRequest if arrives => self.send_report(at, from, Wire::Report),
+            Wire::UnlistedRequest if arrives => self.send_report(at, from, Wire::UnlistedReport),
+            Wire::Report(report) if arrives => self.receive_report(at, from, *report),
+            Wire::UnlistedReport(report) if arrives => {
+                if let Some((_, reports)) = &mut self.members[at].survey {
+                    reports.push((UNLISTED, *report));
+                }
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Tells a member which recoveries a caller disputes.
+    fn name_disputes(&mut self, at: usize, from: u64) {
         let recoveries =
             self.members[(from - 1) as usize].replica.as_ref().map(|caller| caller.roster().disputed);
         if let Some(recoveries) = recoveries.filter(|recoveries| !recoveries.is_empty()) {
@@ -84,17 +110,50 @@ impl World {
         for to in replica.surveyed() {
             self.network.send(self.now, Packet { from: own, to, wire: Wire::ReportRequest }, &mut self.rng);
         }
+        for to in self.unlisted_in_reach(at) {
+            self.network.send(self.now, Packet { from: own, to, wire: Wire::UnlistedRequest }, &mut self.rng);
+        }
     }
 
-    pub(super) fn send_report(&mut self, at: usize, asker: u64) {
-        let Some(replica) = &self.members[at].replica else { return };
-        let report = replica.report();
-        let answer = Packet { from: self.members[at].id, to: asker, wire: Wire::Report(Box::new(report)) };
+    /// The other members that run where a survey asks. Without a recovery, the transport drops their answers.
+    pub(super) fn unlisted_in_reach(&self, at: usize) -> Vec<u64> {
+        let replica = self.members[at].replica.as_ref();
+        let Some(replica) = replica.filter(|_| self.may_have_forked) else { return vec![] };
+        let surveyed = replica.surveyed();
+        let is_asked = |id: &u64| {
+            surveyed.iter().any(|listed| self.address_of(*listed) == self.address_of(*id))
+                || (replica.looks_for_recovery() && (self.options.has_peers || self.is_in_list(*id)))
+        };
+        let running = self.members.iter().filter(|member| member.replica.is_some()).map(|member| member.id);
+        running.filter(|id| *id != at as u64 + 1 && !surveyed.contains(id)).filter(is_asked).collect()
+    }
+
+    /// The report of a member, in which it has signed its recoveries.
+    pub(super) fn signed_report(&self, at: usize) -> Option<Report> {
+        let member = &self.members[at];
+        let mut report = member.replica.as_ref()?.report();
+        if let Some(recoveries) =
+            report.recoveries.as_mut().filter(|_| !self.has_bug(Bug::OnlySurvivorProves))
+        {
+            recoveries.proofs.extend(recoveries.own.iter().map(|recovery| RecoveryProof {
+                recovery: Some(recovery.clone()),
+                member: member.id,
+                incarnation: member.incarnation,
+                peer_urls: vec![super::machines::url_of(self.address_of(member.id))],
+                ..RecoveryProof::default()
+            }));
+        }
+        Some(report)
+    }
+
+    fn send_report(&mut self, at: usize, asker: u64, wire: fn(Box<Report>) -> Wire) {
+        let Some(report) = self.signed_report(at) else { return };
+        let answer = Packet { from: self.members[at].id, to: asker, wire: wire(Box::new(report)) };
         self.network.send(self.now, answer, &mut self.rng);
     }
 
     /// Adds a report to the running survey, unless it comes from an unexpected data directory.
-    pub(super) fn receive_report(&mut self, at: usize, from: u64, report: Report) {
+    fn receive_report(&mut self, at: usize, from: u64, report: Report) {
         let (member, sender) = (&self.members[at], &self.members[(from - 1) as usize]);
         if member.is_wiped() && self.has_bug(Bug::WipedMemberContinues) {
             return;

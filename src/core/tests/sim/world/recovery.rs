@@ -7,7 +7,9 @@ use crate::excuses::Excuse;
 use crate::member::Member;
 use crate::network::STRAGGLER_MS;
 use quorate_core::proto::peer::Report;
-use quorate_core::replica::{LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor};
+use quorate_core::replica::{
+    LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor, Survivors, UNLISTED,
+};
 use rand::RngExt as _;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,10 +19,12 @@ impl World {
     pub(super) fn recover(&mut self, machines: &[usize]) -> Vec<usize> {
         let running: Vec<usize> =
             machines.iter().copied().filter(|at| self.members[*at].runs(self.now)).collect();
-        let accepted: Vec<usize> = running.into_iter().filter(|at| self.may_recover(*at)).collect();
-        for at in &accepted {
-            self.stop_in_order(*at);
-            self.members[*at].must_recover = true;
+        let plans: Vec<_> =
+            running.into_iter().filter_map(|at| Some((at, self.plan_recovery(at)?))).collect();
+        let accepted: Vec<usize> = plans.iter().map(|(at, _)| *at).collect();
+        for (at, survivors) in plans {
+            self.stop_in_order(at);
+            self.members[at].must_recover = Some(survivors);
         }
         if accepted.len() > 1 {
             self.coverage.note("recoveries on two machines at once");
@@ -28,17 +32,19 @@ impl World {
         accepted
     }
 
-    fn may_recover(&mut self, at: usize) -> bool {
+    fn plan_recovery(&mut self, at: usize) -> Option<Survivors> {
         let member = &self.members[at];
         let replica = member.replica.as_ref().expect("the member runs");
         let report_of = |id: u64| {
             let other = &self.members[(id - 1) as usize];
             let is_cut = self.network.is_cut(member.id, id) || self.network.is_cut(id, member.id);
             let answers = other.runs(self.now) && !is_cut && member.recognizes(other);
-            Some((id, other.replica.as_ref().filter(|_| answers)?.report()))
+            Some((id, self.signed_report((id - 1) as usize).filter(|_| answers)?))
         };
         let reports: Vec<(u64, Report)> = replica.surveyed().into_iter().filter_map(report_of).collect();
-        let assessed = replica.assess_recovery(&reports);
+        let unlisted = self.unlisted_in_reach(at).into_iter().filter_map(report_of);
+        let all: Vec<_> = unlisted.map(|(_, report)| (UNLISTED, report)).chain(reports.clone()).collect();
+        let assessed = replica.assess_recovery(&all);
         self.trace.note_debug(self.now, at, &assessed);
         self.coverage.note(match &assessed {
             Ok(_) => "recoveries accepted",
@@ -46,11 +52,11 @@ impl World {
             Err(Obstacle::HasLeader | Obstacle::OtherHasLeader(_)) => "recoveries refused: a leader",
             Err(Obstacle::CanElect) => "recoveries refused: a quorum",
             Err(Obstacle::Recovered(_)) => "recoveries refused: done already",
-            Err(Obstacle::Disowned(_)) => "recoveries refused: disowned",
+            Err(Obstacle::Disowned(_) | Obstacle::Refused) => "recoveries refused: disowned",
             Err(Obstacle::NewerLog(_)) => "recoveries refused: a newer log",
         });
 
-        let Ok(survivors) = assessed else { return false };
+        let survivors = assessed.ok()?;
         let mut better =
             self.better_survivors(member.id, &reports.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         for (id, _) in &reports {
@@ -68,7 +74,7 @@ impl World {
             assert!(self.is_removed(id), "member {id} is the better survivor than {}", self.members[at].id);
             self.excuse(Excuse::RemovedMemberHasMore);
         }
-        true
+        Some(survivors)
     }
 
     /// The members that answer, and have a newer log than the survivor, or the same one and a lower id.
@@ -95,7 +101,8 @@ impl World {
     pub(super) fn obey_order(&mut self, at: usize, recovered: Recovered) -> Option<Recovered> {
         let repeats = self.has_bug(Bug::FlagActsAtEachStart);
         let member = &mut self.members[at];
-        let invites = std::mem::take(&mut member.must_recover);
+        let plan = member.must_recover.take();
+        let invites = plan.is_some();
         let is_forced = member.has_flag && (repeats || !member.disk.had_flag);
         if !invites && !is_forced {
             return Some(recovered);
@@ -109,6 +116,7 @@ impl World {
             highest: LogPosition { term: hard_state.term, ..state.applied },
             recovery: self.rng.random_range(1..=u64::MAX),
             invites,
+            answering_urls: plan.map(|survivors| survivors.answering_urls).unwrap_or_default(),
         };
         let (alone, recovery) = survivor.continue_alone(state);
         self.trace.note_debug(self.now, at, &recovery);
@@ -122,6 +130,7 @@ impl World {
             return None;
         }
         member.disk.reset(&alone);
+        self.errors.recoveries.extend(member.disk.recoveries.own.last().map(|it| (member.id, it.clone())));
         Some(Recovered { clock, lost_entries, ..alone })
     }
 
@@ -129,8 +138,8 @@ impl World {
         let member = &mut self.members[at];
         let saved = member.replica.as_ref().expect("the member runs").recoveries().clone();
         assert!(self.options.errors.is_some() || saved.disputed.is_empty(), "a needed recovery is disputed");
-        for recovery in saved.own.iter().filter(|recovery| saved.disputed.contains(&recovery.id)) {
-            self.errors.disputed_at.entry(recovery.id).or_insert(self.now);
+        for recovery in &saved.disputed {
+            self.errors.disputed_at.entry((member.id, *recovery)).or_insert(self.now);
         }
         member.disk.recoveries = saved;
     }
@@ -148,10 +157,11 @@ impl World {
         let member = &self.members[at];
         let replica = member.replica.as_ref().expect("the member runs");
         let successor = replica.successor().expect("a superseded member has a successor");
-        self.check_giving_way(member, replica, &self.members[(successor.member - 1) as usize]);
+        self.check_giving_way(member, replica, successor.member);
         let (id, state) = (member.id, replica.state());
-        let heals = state.healing.is_some_and(|healing| healing.is_on);
-        let peer_urls = state.members[&successor.member].peer_urls.clone();
+        let heals = state
+            .healing
+            .map_or(state.applied <= LogPosition::FOUNDING && self.heals(), |healing| healing.is_on);
         self.coverage.note("members that give way");
         if successor.lost_entries > 0 {
             self.coverage.note("members that give way with newer entries");
@@ -162,27 +172,43 @@ impl World {
         self.lose(at);
         if heals {
             let new = self.add_machine_at(id);
-            self.machines.follows.insert(new, peer_urls);
+            self.machines.follows.insert(new, successor.peer_urls);
             self.start_machine(new);
         }
     }
 
-    fn check_giving_way(&self, member: &Member, replica: &Replica, survivor: &Member) {
+    fn check_giving_way(&self, member: &Member, replica: &Replica, survivor: u64) {
         let id = member.id;
         let timeout = Duration::from_millis(self.options.election_ticks * TICK_MS);
         let has_leader =
             replica.last_leader_contact().is_some_and(|at| member.clock.read(self.now) < at + timeout);
         assert!(!has_leader, "member {id} gives way, although it has a leader");
 
-        let Some(recovery) = Self::later_recovery(member, survivor) else {
-            // The machine of the survivor may have been emptied since its report.
-            return assert!(!member.recognizes(survivor), "member {id} gives way without a recovery");
-        };
-        assert!(recovery.invites, "member {id} gives way after -force-new-cluster");
-        // The last report of the survivor may be older than the dispute.
+        let is_later = |it: &Recovery| !it.abandoned.iter().all(|id| replica.state().removed.contains(id));
+        let made =
+            self.errors.recoveries.iter().filter(|(by, it)| *by == survivor && it.invites && is_later(it));
+        let mut made = made.peekable();
+        assert!(
+            made.peek().is_some(),
+            "member {id} gives way without a recovery, or after -force-new-cluster"
+        );
+        assert!(
+            !made.all(|(_, it)| self.is_disputed(member, survivor, it)),
+            "member {id} gives way after a dispute"
+        );
+    }
+
+    /// Whether a member must know of a dispute, because all that can prove the recovery do.
+    fn is_disputed(&self, member: &Member, survivor: u64, recovery: &Recovery) -> bool {
+        // The last report of a member may be older than its knowledge of the dispute.
         let is_old = |at: &u64| at + STRAGGLER_MS + 2 * PAUSE_MS.end < self.now;
-        let is_disputed = member.disk.recoveries.disputed.contains(&recovery.id)
-            || self.errors.disputed_at.get(&recovery.id).is_some_and(is_old);
-        assert!(!is_disputed, "member {id} gives way after a dispute");
+        let knows =
+            |member: &Member| self.errors.disputed_at.get(&(member.id, recovery.id)).is_some_and(is_old);
+        let proves = |member: &&Member| {
+            let mut proofs = member.disk.recoveries.proofs.iter();
+            member.id == survivor || proofs.any(|proof| proof.recovery.as_ref() == Some(recovery))
+        };
+        member.disk.recoveries.disputed.contains(&recovery.id)
+            || self.members.iter().filter(proves).all(knows)
     }
 }
