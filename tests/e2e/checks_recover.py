@@ -184,6 +184,9 @@ def with_a_token(ctx):
     file = ctx.dir / "saved.gz"
     quorate(ctx, *shlex.split(notes[lost[0].name].replace("FILE", str(file)))[1:])
     expect_keys([start_restored(ctx, file)], [KEY, "/lost"])
+    for machine in lost:
+        shutil.rmtree(machine.data / ASIDE)
+    wait_for(lambda: ASIDE not in status(ctx, survivor), "the notes end with their directories")
 
 
 @check("recover-with-a-list", timeout=400, needs=[BRIDGE], slow=True)
