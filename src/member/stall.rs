@@ -3,14 +3,28 @@
 use super::error::BackendError;
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
+
+/// A [`Notify`] locks a mutex for each waiter, so the threads spread their requests over this many.
+const SHARDS: usize = 16;
+
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static OWN_SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
+
+/// Aligned, so that no two locks share a cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Shard(Notify);
 
 /// Shared by the core thread, its watchdog, and the requests that wait for the core.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     is_active: AtomicBool,
-    began: Notify,
+    began: [Shard; SHARDS],
     /// Where the kernel reports the state of the core thread.
     pub state_file: OnceLock<PathBuf>,
     /// Whether the core thread reads or writes a note.
@@ -26,7 +40,7 @@ impl Stall {
     pub(crate) fn set(&self, is_active: bool) -> bool {
         let begins = !self.is_active.swap(is_active, Ordering::SeqCst) && is_active;
         if begins {
-            self.began.notify_waiters();
+            self.began.iter().for_each(|shard| shard.0.notify_waiters());
         }
         begins
     }
@@ -34,7 +48,7 @@ impl Stall {
     /// Waits until the core has stalled.
     pub(crate) async fn wait(&self) {
         // It gets notifications from its creation on, so none is lost after the check.
-        let began = self.began.notified();
+        let began = OWN_SHARD.with(|shard| self.began[*shard].0.notified());
         if !self.is_active() {
             began.await;
         }
@@ -47,5 +61,22 @@ impl Stall {
             answer = answer => Ok(answer),
             () = self.wait() => Err(BackendError::Timeout),
         }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_stall_ends_the_requests_of_all_threads() {
+    use futures_util::FutureExt as _;
+    let stall = Stall::default();
+    let mut requests = [(); SHARDS + 1].map(|()| stall.limit(std::future::pending::<()>()).boxed());
+    std::thread::scope(|scope| {
+        for request in &mut requests {
+            scope.spawn(move || assert!(request.now_or_never().is_none()));
+        }
+    });
+    stall.set(true);
+    for request in requests {
+        assert!(matches!(request.now_or_never(), Some(Err(BackendError::Timeout))));
     }
 }
