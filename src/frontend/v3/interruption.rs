@@ -48,6 +48,8 @@ pub(super) struct Interruptions {
     /// See [`resuming::is_own_client`].
     pub(super) is_own_client: bool,
     is_watch: bool,
+    /// Whether a call with `hasleader` continues elsewhere if this member stalls.
+    moves_in_stall: bool,
 }
 
 impl Interruptions {
@@ -60,7 +62,10 @@ impl Interruptions {
             _ => false,
         };
         let is_watch = path == WATCH;
-        Self { needs_leader, resumes, is_own_client: is_watch && resuming::is_own_client(headers), is_watch }
+        let is_own_client = is_watch && resuming::is_own_client(headers);
+        let moves_in_stall =
+            !is_watch || resuming::resumes_watches(headers) || resuming::is_go_client(headers);
+        Self { needs_leader, resumes, is_own_client, is_watch, moves_in_stall }
     }
 
     /// Waits for a reason to end the call.
@@ -76,17 +81,21 @@ impl Interruptions {
         };
         tokio::select! {
             () = app.shutdown.cancelled() => Interruption::Shutdown,
-            () = leader_lost(app), if self.needs_leader => no_leader(app),
+            () = leader_lost(app), if self.needs_leader => self.no_leader(app),
             // A member that can only receive still knows its leader.
-            () = app.member.cut_off_for(leaderless), if self.needs_leader => no_leader(app),
+            () = app.member.cut_off_for(leaderless), if self.needs_leader => self.no_leader(app),
             () = cut_off, if self.resumes => Interruption::CutOff,
         }
     }
-}
 
-/// A stalled member cannot tell whether the cluster has a leader, so its clients should try another member.
-fn no_leader(app: &App) -> Interruption {
-    if app.member.is_stalled() { Interruption::CutOff } else { Interruption::NoLeader }
+    /// A stalled member cannot tell whether the cluster has a leader, so its clients should try another member.
+    fn no_leader(self, app: &App) -> Interruption {
+        if self.moves_in_stall && app.member.is_stalled() {
+            Interruption::CutOff
+        } else {
+            Interruption::NoLeader
+        }
+    }
 }
 
 async fn leader_lost(app: &App) {

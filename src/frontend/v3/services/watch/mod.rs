@@ -142,11 +142,14 @@ impl Session {
             reason = &mut *interrupted => reason,
             response = self.wait() => return response,
         };
-        if reason == Interruption::CutOff && !self.can_move() {
+        if reason != Interruption::CutOff || self.can_move() {
+            self.end(reason.into());
+        } else if self.call.interruptions.needs_leader {
+            // This client prefers an error to silence.
+            self.end(Interruption::NoLeader.into());
+        } else {
             // The stream stays open, as in etcd.
             *interrupted = interruption(&self.call);
-        } else {
-            self.end(reason.into());
         }
         Ok(None)
     }
