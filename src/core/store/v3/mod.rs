@@ -10,6 +10,7 @@ mod plan;
 mod range_index;
 mod read;
 mod result;
+mod small_list;
 mod watch;
 mod write;
 

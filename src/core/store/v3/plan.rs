@@ -3,6 +3,7 @@
 //! As in etcd, nested comparisons also see the state before the transaction.
 
 use super::command::{Compare, Error, Op, Put, Range, Relation, Target, Txn};
+use super::small_list::SmallList;
 use crate::store::key_range::KeyRange;
 use crate::store::node::{Node, is_reserved};
 use crate::store::state_machine::Store;
@@ -14,14 +15,14 @@ pub(super) const KEYS_MAX: usize = 2_000_000;
 /// The operations that will run. None of them can fail.
 pub(super) struct Plan<'a> {
     pub succeeded: bool,
-    pub steps: Vec<Step<'a>>,
+    pub steps: SmallList<Step<'a>>,
 }
 
 pub(super) enum Step<'a> {
     Range(&'a Range),
     Put(&'a Put),
     Delete(&'a KeyRange),
-    Txn(Plan<'a>),
+    Txn(Box<Plan<'a>>),
 }
 
 pub(super) struct Planner<'a> {
@@ -51,13 +52,17 @@ impl<'a> Planner<'a> {
         for compare in &txn.compare {
             succeeded = succeeded && self.holds(compare)?;
         }
-        let steps = if succeeded { &txn.success } else { &txn.failure }.iter().map(|op| match op {
-            Op::Range(range) => self.check_range(range).map(|()| Step::Range(range)),
-            Op::Put(put) => self.check_put(put).map(|()| Step::Put(put)),
-            Op::Delete(keys) => self.check_delete(keys).map(|()| Step::Delete(keys)),
-            Op::Txn(txn) => self.plan(txn).map(Step::Txn),
-        });
-        Ok(Plan { succeeded, steps: steps.collect::<Result<_, _>>()? })
+        let mut steps = SmallList::new();
+        for op in if succeeded { &txn.success } else { &txn.failure } {
+            let step = match op {
+                Op::Range(range) => self.check_range(range).map(|()| Step::Range(range)),
+                Op::Put(put) => self.check_put(put).map(|()| Step::Put(put)),
+                Op::Delete(keys) => self.check_delete(keys).map(|()| Step::Delete(keys)),
+                Op::Txn(txn) => self.plan(txn).map(|plan| Step::Txn(Box::new(plan))),
+            };
+            steps.push(step?);
+        }
+        Ok(Plan { succeeded, steps })
     }
 
     fn spend(&mut self, keys: usize) -> Result<(), Error> {

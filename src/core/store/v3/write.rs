@@ -5,6 +5,7 @@ use super::cancellation::Cancellation;
 use super::command::{Command, Error, Op, Put, Range, Write, tree_key};
 use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
+use super::small_list::SmallList;
 use crate::store::btree::Totals;
 use crate::store::digest;
 use crate::store::event::Action;
@@ -13,7 +14,7 @@ use crate::store::key_range::KeyRange;
 use crate::store::lease_tree::Lease;
 use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::removed::Removed;
-use crate::store::revisions::{Change, Counters, Revisions};
+use crate::store::revisions::{Change, ChangeList, Counters, Revisions};
 use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
@@ -183,7 +184,7 @@ struct Writer<'a> {
     store: &'a mut Store,
     time: ClusterTime,
     for_watchers: &'a mut Changes,
-    changes: Vec<Change>,
+    changes: SmallList<Change>,
     /// See [`REMOVAL_EVENTS_MAX`].
     events_left: usize,
     ranges: usize,
@@ -197,7 +198,15 @@ impl<'a> Writer<'a> {
         for_watchers: &'a mut Changes,
         events_left: usize,
     ) -> Self {
-        Self { store, time, for_watchers, changes: Vec::new(), events_left, ranges: 0, deferred: Vec::new() }
+        Self {
+            store,
+            time,
+            for_watchers,
+            changes: SmallList::new(),
+            events_left,
+            ranges: 0,
+            deferred: Vec::new(),
+        }
     }
 
     fn revision(&self) -> i64 {
@@ -207,7 +216,11 @@ impl<'a> Writer<'a> {
     fn finish(self) -> Vec<DeferredRange> {
         if !self.changes.is_empty() {
             self.store.revisions.counters.used = true;
-            self.for_watchers.revisions.push(self.store.add_revision(self.time, self.changes.into()));
+            let changes = match self.changes {
+                SmallList::One(change) => ChangeList::One(change),
+                SmallList::Other(changes) => changes.into(),
+            };
+            self.for_watchers.revisions.push(self.store.add_revision(self.time, changes));
         }
         self.deferred
     }
