@@ -207,7 +207,7 @@ impl RaftNode {
     /// Applies the next entry, which must not change raft's configuration.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<EntryOutcome, FatalError> {
         self.assert_applicable(entry);
-        self.state.apply(entry)
+        self.state.apply_for(Some(self.config().session), entry)
     }
 
     /// Applies the next entry, which changes raft's configuration, and the request in it. Returns

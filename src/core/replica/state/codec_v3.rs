@@ -40,6 +40,7 @@ pub(crate) fn decode(write: log::WriteV3) -> Option<Write> {
         readable: (write.oldest_readable, write.newest_readable),
         puts_reserved: write.puts_reserved,
         user: write.user,
+        needs_results: true,
     })
 }
 

@@ -107,7 +107,9 @@ pub(crate) struct EntryOutcome {
     pub changes: Changes,
     /// Results of writes.
     pub writes: Vec<Applied>,
-    /// Results of v3 commands, with session and number.
+    /// The session of the clients of this member, if it has any.
+    own_session: Option<u64>,
+    /// Results of their v3 commands, with session and number.
     pub writes_v3: Vec<(u64, u64, Result<AppliedV3, ErrorV3>)>,
     /// The leases that were granted.
     pub granted: Vec<Lease>,
@@ -156,8 +158,17 @@ impl State {
     /// # Errors
     /// No version of this program writes such an entry. The member must stop.
     pub(crate) fn apply(&mut self, entry: &eraftpb::Entry) -> Result<EntryOutcome, FatalError> {
+        self.apply_for(None, entry)
+    }
+
+    /// Like [`Self::apply`], but also returns the results of the v3 commands of one session.
+    pub(crate) fn apply_for(
+        &mut self,
+        own_session: Option<u64>,
+        entry: &eraftpb::Entry,
+    ) -> Result<EntryOutcome, FatalError> {
         assert_eq!(entry.index, self.applied.index.plus(1), "entries must be applied in order");
-        let mut outcome = EntryOutcome::default();
+        let mut outcome = EntryOutcome { own_session, ..EntryOutcome::default() };
         if !entry.data.is_empty() {
             let decoded = Entry::decode(entry.data.clone())
                 .map_err(|error| FatalError::UndecodableEntry { index: entry.index, error })?;
@@ -233,11 +244,14 @@ impl State {
                 } else {
                     None
                 };
-                let result = self.write_v3(write, &mut results.changes);
+                let is_own = results.own_session == Some(session);
+                let result = self.write_v3(write, is_own, &mut results.changes);
                 if let (Some(id), Ok(_)) = (grant, &result) {
                     results.granted.extend(self.store.lease(id));
                 }
-                results.writes_v3.push((session, number, result));
+                if is_own {
+                    results.writes_v3.push((session, number, result));
+                }
             }
 
             // Users, their tokens and their limits. The client learns whether the change was applied.

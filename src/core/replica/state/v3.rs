@@ -18,8 +18,13 @@ impl State {
         self.store.can_start_v3() && self.enabled_version >= V3_VERSION && !self.is_migrating()
     }
 
-    pub(super) fn write_v3(&mut self, write: WriteV3, changes: &mut Changes) -> Result<Applied, Error> {
-        let write = self.with_current_rights(write)?;
+    pub(super) fn write_v3(
+        &mut self,
+        write: WriteV3,
+        needs_results: bool,
+        changes: &mut Changes,
+    ) -> Result<Applied, Error> {
+        let write = Write { needs_results, ..self.with_current_rights(write)? };
         self.store.begin_request(&write.user);
         self.limits.apply_v3(&mut self.store, self.time, &write, changes)
     }
@@ -62,6 +67,11 @@ mod tests {
 
     /// Applies an entry that also asks to start v3. Returns the error of a v3 command.
     fn apply(state: &mut State, body: Body) -> Option<Error> {
+        apply_for(1, state, body)?.err()
+    }
+
+    /// The request has the session 1.
+    fn apply_for(session: u64, state: &mut State, body: Body) -> Option<Result<Applied, Error>> {
         let index = state.applied.index + 1;
         let batch = Batch {
             session: 1,
@@ -69,8 +79,22 @@ mod tests {
             ..Batch::default()
         };
         let data = Entry { start_v3: true, batches: vec![batch], ..Entry::default() }.encode_to_vec().into();
-        let mut outcome = state.apply(&raft::eraftpb::Entry { index, data, ..Default::default() }).unwrap();
-        outcome.writes_v3.pop()?.2.err()
+        let mut outcome = state
+            .apply_for(Some(session), &raft::eraftpb::Entry { index, data, ..Default::default() })
+            .unwrap();
+        Some(outcome.writes_v3.pop()?.2)
+    }
+
+    #[test]
+    fn the_other_members_reach_the_same_state_without_results() {
+        let put = |key: &'static str| Op::Put(Put { key: key.into(), ..Put::default() });
+        let (read, delete) = (Op::Range(Range::default()), Op::Delete(KeyRange::single("/a".into())));
+        let success = vec![put("/a"), read, Op::Txn(Txn::of(put("/b"))), delete];
+        let txn = body(Command::Txn(Txn { success, ..Txn::default() }));
+        let (mut own, mut other) = (state(2), state(2));
+        assert_eq!(apply_for(1, &mut own, txn.clone()).unwrap().unwrap().txn.results.len(), 4);
+        assert!(apply_for(2, &mut other, txn).is_none());
+        assert_eq!((other.store.digest(), other.store.pair_count()), (own.store.digest(), 1));
     }
 
     #[test]

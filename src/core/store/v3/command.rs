@@ -300,6 +300,8 @@ pub struct Write {
     pub puts_reserved: bool,
     /// The name of the user; empty if there is none.
     pub user: Bytes,
+    /// Whether the operations of a transaction return results. It is not in the log, and does not affect the state.
+    pub needs_results: bool,
 }
 
 impl Write {
@@ -313,6 +315,7 @@ impl Write {
             readable: (0, i64::MAX),
             puts_reserved: false,
             user: Bytes::new(),
+            needs_results: true,
         }
     }
 

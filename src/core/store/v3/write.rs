@@ -98,7 +98,7 @@ impl Store {
             Command::Txn(ref txn) => {
                 let plan = planner.plan(txn)?;
                 let mut writer = Writer::new(self, time, changes, events_max);
-                applied.txn = writer.run(&plan);
+                applied.txn = writer.run(&plan, write.needs_results);
                 applied.deferred = writer.finish();
             }
             Command::Compact(revision) => self.compact(revision)?,
@@ -225,26 +225,31 @@ impl<'a> Writer<'a> {
         self.deferred
     }
 
-    fn run(&mut self, plan: &Plan<'_>) -> TxnResult {
+    fn run(&mut self, plan: &Plan<'_>, needs_results: bool) -> TxnResult {
         if plan.steps.len() >= PREFETCH_STEPS_MIN {
             self.store.nodes.prefetch(plan.steps.iter().filter_map(|step| match step {
                 Step::Put(put) => Some(&put.key[..]),
                 _ => None,
             }));
         }
-        let results = plan.steps.iter().map(|step| match step {
-            Step::Range(range) => OpResult::Range(self.range(range)),
-            Step::Put(put) => {
-                let previous = self.put(put);
-                OpResult::Put { revision: self.revision(), previous }
-            }
-            Step::Delete(keys) => {
-                let deleted = self.delete(keys);
-                OpResult::Delete { revision: self.revision(), deleted }
-            }
-            Step::Txn(plan) => OpResult::Txn(self.run(plan)),
-        });
-        TxnResult { succeeded: plan.succeeded, results: results.collect() }
+        let mut results = Vec::with_capacity(if needs_results { plan.steps.len() } else { 0 });
+        for step in plan.steps.iter() {
+            let result = match step {
+                Step::Range(_) if !needs_results => continue,
+                Step::Range(range) => OpResult::Range(self.range(range)),
+                Step::Put(put) => {
+                    let previous = self.put(put);
+                    OpResult::Put { revision: self.revision(), previous }
+                }
+                Step::Delete(keys) => {
+                    let deleted = self.delete(keys);
+                    OpResult::Delete { revision: self.revision(), deleted }
+                }
+                Step::Txn(plan) => OpResult::Txn(self.run(plan, needs_results)),
+            };
+            results.extend(needs_results.then_some(result));
+        }
+        TxnResult { succeeded: plan.succeeded, results }
     }
 
     fn range(&mut self, range: &Range) -> RangeResult {
