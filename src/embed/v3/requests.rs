@@ -26,7 +26,9 @@ impl Client {
 
     /// Writes a key. Without [`Put::lease`], this takes the key off its lease.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put {
-        let (key, value) = (Bytes::copy_from_slice(key.as_ref()), Bytes::copy_from_slice(value.as_ref()));
+        // One buffer for both halves the allocations.
+        let mut value = Bytes::from([key.as_ref(), value.as_ref()].concat());
+        let key = value.split_to(key.as_ref().len());
         Put { client: self.clone(), request: pb::PutRequest { key, value, ..Default::default() } }
     }
 

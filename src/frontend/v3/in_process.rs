@@ -15,9 +15,10 @@ use super::validate;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ConnectionState};
+use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
 use crate::member::Handle;
 use crate::proto::v3::etcdserverpb as pb;
-use crate::store::v3::{Command, Op, Txn};
+use crate::store::v3::{Command, Op, Put, Txn};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::HeaderMap;
@@ -94,7 +95,7 @@ impl KvRequest for pb::RangeRequest {
     const PATH: &'static str = "/etcdserverpb.KV/Range";
 
     fn is_light(&self, _: &ServeConfig) -> bool {
-        validate::range(self).is_ok_and(|range| range.is_cheap())
+        self.range_end.is_empty() && self.revision <= 0
     }
 
     fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send {
@@ -107,7 +108,7 @@ impl KvRequest for pb::PutRequest {
     const PATH: &'static str = "/etcdserverpb.KV/Put";
 
     fn is_light(&self, _: &ServeConfig) -> bool {
-        validate::put(self).is_ok_and(|put| is_light(Txn::of(Op::Put(put))))
+        Put::memory_bytes(&self.key, &self.value) <= SMALL_WRITE_BYTES
     }
 
     fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send {

@@ -128,6 +128,18 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
+impl Put {
+    /// [`Command::memory_bytes`] of this put alone.
+    #[must_use]
+    pub fn memory_bytes(key: &[u8], value: &[u8]) -> usize {
+        OPERATION_BYTES + key.len() + value.len() + levels(key) * NODE_BYTES as usize
+    }
+}
+
+fn levels(key: &[u8]) -> usize {
+    key.split(|byte| *byte == b'/').count() - 1
+}
+
 /// A condition that each key of a range must meet. An empty range counts as one missing key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
@@ -213,7 +225,6 @@ impl Txn {
 
     /// The number of directories above the keys that the transaction changes, or more.
     fn levels(&self) -> usize {
-        let levels = |key: &[u8]| key.split(|byte| *byte == b'/').count() - 1;
         let ops = self.ops().map(|op| match op {
             Op::Put(put) => levels(&put.key),
             Op::Delete(keys) => levels(keys.start()),
@@ -357,4 +368,11 @@ impl Write {
             _ => Ok(()),
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_put_needs_as_much_memory_as_its_command() {
+    let put = Put { key: "/a/b".into(), value: "value".into(), ..Put::default() };
+    assert_eq!(Put::memory_bytes(&put.key, &put.value), Command::Txn(Txn::of(Op::Put(put))).memory_bytes());
 }
