@@ -6,6 +6,7 @@ use crate::embed::local::{self, Local};
 use crate::embed::operations::{Depth, Lookup};
 use crate::embed::tasks::{in_task, read_ahead};
 use crate::frontend::{InProcess, KvRequest};
+use crate::proto::v3::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::v2_client;
 use crate::v3_client::{self, Call, Caller, Credentials, Kind, Responses, RetryPolicy, Timeouts, decode};
 use futures_util::future::BoxFuture;
@@ -129,6 +130,19 @@ impl Client {
                 }
             }
         })
+    }
+
+    /// Like [`Self::call_kv`], but tries [`InProcess::try_local_read`] first.
+    pub(super) async fn call_range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        if let Transport::Member(embedded) = &self.0
+            && let Some(response) = embedded.services.try_local_read(&request)
+        {
+            // Otherwise, a loop of local reads would never let other tasks of its thread run.
+            tokio::task::coop::consume_budget().await;
+            return Ok(response);
+        }
+        // Boxed, so that the future of a local read is small.
+        Box::pin(self.call_kv(Kind::Repeatable, request)).await
     }
 
     /// Like [`Self::call`], but an embedded member gets the request without encoding.

@@ -168,7 +168,7 @@ impl Range {
 
     async fn send(self) -> Result<RangeResult, Error> {
         let revision = self.request.revision;
-        Ok(RangeResult::new(revision, self.client.call_kv(Kind::Repeatable, self.request).await?))
+        Ok(RangeResult::new(revision, self.client.call_range(self.request).await?))
     }
 }
 

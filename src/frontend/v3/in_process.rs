@@ -3,6 +3,8 @@
 //! The calls for keys pass their messages without encoding them. Most of them are also *light*: they take
 //! microseconds, and need no share of threads, memory or the core. These can run in the future of the
 //! program. All others need a task, or a future that nobody polls could keep its share for ever.
+//!
+//! Only a local read of one key skips its service, which would cost several times as much as the lookup.
 
 use super::admission;
 use super::call::Call;
@@ -10,13 +12,13 @@ use super::error::{self, Result};
 use super::invoke::{begin, invoke};
 use super::messages::{Encoded, Format, Messages, split};
 use super::methods;
-use super::services::kv;
+use super::services::{kv, render};
 use super::validate;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ConnectionState};
 use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
-use crate::member::Handle;
+use crate::member::{Handle, Summary};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Op, Put, Txn};
 use bytes::Bytes;
@@ -26,6 +28,9 @@ use prost::Message;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tonic::{Code, Status};
+
+/// This user exists whenever authentication is on.
+const USER: &str = "root";
 
 /// The v3 services of one member, with the rights of root.
 #[derive(Clone)]
@@ -38,9 +43,7 @@ impl InProcess {
     /// The calls have their own memory limit, so clients of the port cannot take it from them.
     pub(crate) fn new(member: Handle, config: &ServeConfig) -> Self {
         let app = Arc::new(App::new(member, ServeConfig { core_runtime: None, ..config.clone() }));
-        // This user exists whenever authentication is on.
-        let root =
-            Client { certified_user: Some("root".into()), ..Client::plain(Ipv4Addr::LOCALHOST.into()) };
+        let root = Client { certified_user: Some(USER.into()), ..Client::plain(Ipv4Addr::LOCALHOST.into()) };
         let connection = ConnectionState::new(Arc::default(), Arc::clone(&app.client_memory), root);
         Self { app, connection }
     }
@@ -66,6 +69,30 @@ impl InProcess {
     pub(crate) fn is_light(&self, request: &impl KvRequest) -> bool {
         // Before the announcement, each call takes one of the slots for waiting requests.
         self.app.is_announced() && request.is_light(&self.app.config)
+    }
+
+    /// Answers a local read of one key. Returns `None` for other requests, and if the service may have to wait,
+    /// refuse, count or log the read.
+    pub(crate) fn try_local_read(&self, request: &pb::RangeRequest) -> Option<pb::RangeResponse> {
+        if !is_plain_local(request)
+            || !self.is_light(request)
+            || tracing::enabled!(target: "access", tracing::Level::DEBUG)
+        {
+            return None;
+        }
+        let view = self.app.member.try_read()?;
+        // The revision is 0 while v3 is off, which includes a migration.
+        let (revision, Summary { auth, limits, .. }) = (view.store.revision(), &*view.summary);
+        let is_unlimited = !auth.enabled || (auth.is_root(Some(USER)) && !limits.users.contains_key(USER));
+        (revision > 0 && is_unlimited).then(|| {
+            let pair = view.store.pair(&request.key).map(|node| render::listed_pair(node, request.keys_only));
+            pb::RangeResponse {
+                header: Some(pb::ResponseHeader { revision, ..Default::default() }),
+                count: pair.is_some().into(),
+                kvs: Vec::from_iter(pair),
+                more: false,
+            }
+        })
     }
 
     /// Serves a request for keys. Unless it [is light](Self::is_light), this must run in a task.
@@ -146,4 +173,15 @@ impl KvRequest for pb::TxnRequest {
 
 fn is_light(txn: Txn) -> bool {
     txn.is_cheap() && !admission::needs_turn(&Command::Txn(txn))
+}
+
+/// Whether a read is local, and has no option that could leave out its first key.
+fn is_plain_local(request: &pb::RangeRequest) -> bool {
+    let filters = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    request.serializable && !request.key.is_empty() && !request.count_only && filters == [0; 4]
 }

@@ -102,7 +102,8 @@ impl Published {
         }
     }
 
-    fn try_view(&self) -> Option<Arc<View>> {
+    /// Returns `None` while the state is withdrawn.
+    pub(crate) fn try_view(&self) -> Option<Arc<View>> {
         // Stores only if needed, so that readers on several processors do not compete for the cache
         // line.
         if !self.was_read.load(Ordering::Relaxed) {

@@ -73,6 +73,12 @@ impl Handle {
         self.submit_read(consistency).await.map(|(view, _)| view)
     }
 
+    /// Returns the state for a local read, unless that read would wait or fail.
+    #[cfg(feature = "v3")]
+    pub(crate) fn try_read(&self) -> Option<Arc<View>> {
+        self.running().ok().filter(|_| self.refusal().is_none())?.published.try_view()
+    }
+
     /// Like [`Self::read`], for a future of the embedding program. It keeps no state alive if the program
     /// stops polling it. Concurrent linearizable reads share one request to the core.
     pub(crate) async fn read_for_program(&self, is_linearizable: bool) -> Result<Arc<View>, BackendError> {

@@ -12,6 +12,6 @@ pub(super) mod lock;
 pub(super) mod maintenance;
 mod queue;
 mod reconfiguration;
-mod render;
+pub(super) mod render;
 pub(super) mod snapshot;
 pub(super) mod watch;

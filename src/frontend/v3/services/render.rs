@@ -25,7 +25,7 @@ pub(super) fn node_bytes(node: &Node, keys_only: bool) -> usize {
     PAIR_BYTES + node.key().len() + if keys_only { 0 } else { node.value_len() }
 }
 
-pub(super) fn listed_pair(node: &Node, keys_only: bool) -> KeyValue {
+pub(crate) fn listed_pair(node: &Node, keys_only: bool) -> KeyValue {
     if keys_only { KeyValue { value: Bytes::new(), ..pair(node) } } else { pair(node) }
 }
 
