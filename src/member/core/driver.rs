@@ -161,8 +161,10 @@ impl Driver {
     /// Returns the next input. Returns `None` at the time `until`, or at once if enough requests wait.
     async fn wait_for_input(&mut self, until: Duration) -> Option<DriverInput> {
         let now = self.context.clock.now();
-        let can_sleep =
-            self.context.inputs.is_empty() && self.context.requests.try_park(self.wake_thresholds);
+        // A timer would round a time that has just passed up to the next millisecond.
+        let can_sleep = now < until
+            && self.context.inputs.is_empty()
+            && self.context.requests.try_park(self.wake_thresholds);
         if can_sleep {
             // The channel cannot be closed: the driver holds a sender too.
             timeout(until.saturating_sub(now), self.context.inputs.recv()).await.ok().flatten()

@@ -45,12 +45,16 @@ impl Replica {
         Ok(state)
     }
 
-    /// Applies committed entries, up to a membership change that must wait.
+    /// Applies committed entries, up to a membership change or a slow entry that must wait.
     pub(super) fn apply_committed(&mut self, now: Duration) -> Result<(), FatalError> {
         let before = self.node.applied();
         while self.node.has_keys()
             && let Some(next) = self.log.first_unapplied()
             && !self.membership.stop_at_own_removal(&self.node, next)?
+            && !self
+                .leader
+                .as_mut()
+                .is_some_and(|leader| leader.replication().delays_applying(next.index, now))
             && let Some(entry) = self.log.take_unapplied(now)
         {
             if changes_members(&entry) {

@@ -238,7 +238,7 @@ impl Proposer<'_, '_> {
         self.proposed.on_proposed(node, entry);
         self.lessor.on_proposed(node, entry);
         self.queue.on_proposed(self.now, node.last_index(), requests);
-        self.replication.on_proposed(node);
+        self.replication.on_proposed(node, entry);
         if followers_wait {
             self.replication.await_commit(node.last_index());
         }

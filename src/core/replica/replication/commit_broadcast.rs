@@ -4,7 +4,8 @@
 //! every follower once more, although under constant load the next entry follows soon. So the
 //! leader sends a separate message only if
 //! - a client of a follower waits for the commit, because the follower forwarded a write or asked
-//!   for a read index, or
+//!   for a read index,
+//! - the entry may be slow to apply, or
 //! - no entry followed within [`BROADCAST_AFTER`]. This delays when watchers and local reads on a
 //!   follower see a write.
 //!

@@ -1,12 +1,14 @@
 //! What a leader adds to raft's replication.
 //!
 //! `catch_up` serves followers from the disk, `probes` avoids copies of large appends, and
-//! `commit_broadcast` saves messages that contain only a commit index.
+//! `commit_broadcast` saves messages that contain only a commit index. `slow_entries` sends that index early.
 
 mod catch_up;
 mod commit_broadcast;
 mod probes;
+mod slow_entries;
 
+use crate::proto::command;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
@@ -16,6 +18,7 @@ use crate::replica::peers::Peers;
 use crate::replica::replication::catch_up::CatchUp;
 use crate::replica::replication::commit_broadcast::CommitBroadcast;
 use crate::replica::replication::probes::Probes;
+use crate::replica::replication::slow_entries::{SlowEntries, may_be_slow};
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message};
 use std::collections::BTreeMap;
@@ -28,6 +31,7 @@ pub(crate) struct Replication {
     catch_ups: BTreeMap<u64, CatchUp>,
     probes: Probes,
     commit_broadcast: CommitBroadcast,
+    slow_entries: SlowEntries,
 }
 
 impl Replication {
@@ -36,11 +40,16 @@ impl Replication {
         // this one.
         let mut commit_broadcast = CommitBroadcast::default();
         commit_broadcast.await_commit(node.last_index());
-        Self { catch_ups: BTreeMap::new(), probes: Probes::default(), commit_broadcast }
+        Self {
+            catch_ups: BTreeMap::new(),
+            probes: Probes::default(),
+            commit_broadcast,
+            slow_entries: SlowEntries::default(),
+        }
     }
 
     pub(crate) fn wake_at(&self) -> Option<Duration> {
-        self.commit_broadcast.wake_at()
+        self.commit_broadcast.wake_at().into_iter().chain(self.slow_entries.wake_at()).min()
     }
 
     /// A client of a follower waits for the commit of `index`.
@@ -49,8 +58,17 @@ impl Replication {
     }
 
     /// `raft` has sent a new entry to the followers, together with the commit index.
-    pub(crate) fn on_proposed(&mut self, node: &RaftNode) {
+    pub(crate) fn on_proposed(&mut self, node: &RaftNode, entry: &command::Entry) {
         self.commit_broadcast.on_entries_sent(node.committed());
+        if may_be_slow(entry, &node.state().store) {
+            self.slow_entries.push(node.last_index());
+            self.await_commit(node.last_index());
+        }
+    }
+
+    /// Whether the commit index must leave this member before it applies the entry at `index`.
+    pub(crate) fn delays_applying(&mut self, index: u64, now: Duration) -> bool {
+        self.slow_entries.delays(index, now)
     }
 
     /// Sends the commit index if it is due, and serves the followers that are far behind. Must run after

@@ -437,6 +437,23 @@ fn a_commit_is_announced_with_the_next_entries_or_after_a_delay() {
 }
 
 #[test]
+fn the_commit_of_a_slow_entry_is_announced_before_the_leader_applies_it() {
+    use crate::store::v3::{Command, KeyRange, Op, Txn, Write};
+    let mut replica = leader_of_a_standby();
+    let write = Write::new(Command::Txn(Txn::of(Op::Delete(KeyRange::all()))));
+    let body = crate::proto::command::request::Body::WriteV3(crate::replica::state::codec_v3::encode(write));
+    let requests = vec![crate::proto::command::Request { number: 0, body: Some(body) }];
+    let forwarded = vec![Batch { session: 99, floor: 0, requests, version: 1 }];
+    replica.step(MS, Input::Frame { from: 2, messages: vec![], forwarded, leader_status: None });
+    let number = replica.flush(MS).unwrap().writes.last().unwrap().number;
+    replica.step(MS, Input::Persisted { number });
+    let (effects, commit) = (replica.flush(MS).unwrap(), replica.status().commit);
+    assert_eq!((appends(&effects), replica.state().applied.index), (vec![(0, commit)], commit - 1));
+    let later = replica.flush(effects.wake_at.unwrap()).unwrap();
+    assert_eq!((later.wake_at, replica.state().applied.index), (None, commit));
+}
+
+#[test]
 fn a_commit_that_a_follower_waits_for_is_announced_at_once() {
     let mut replica = leader_of_a_standby();
     write(&mut replica, MS);
