@@ -65,13 +65,12 @@ impl WriteTurns {
 
 /// How long the next slow write waits after one with this number of `visits`, whose client waited for `elapsed`.
 ///
-/// A slow write stops all commits twice: the leader applies it and answers, and only then do the followers apply it.
-/// The pause covers their part, and then leaves half of the time to other writes. If it were shorter, the leader
-/// would measure nothing but long round trips, and hand over.
+/// All members apply a slow write at the same time, which stops all commits. The pause leaves half of the time to other
+/// writes. Without it, the leader would measure nothing but long round trips, and hand over.
 fn pause_after(visits: usize, elapsed: Duration) -> Duration {
     // The client may have given up while the core still has its write.
     let expected = SHARE_TIME.saturating_mul(u32::try_from(visits / VISITS.connection).unwrap_or(u32::MAX));
-    elapsed.max(expected).saturating_mul(3).min(PAUSE_MAX)
+    elapsed.max(expected).min(PAUSE_MAX)
 }
 
 impl Drop for Turn {
@@ -105,11 +104,11 @@ async fn slow_writes_run_one_at_a_time_with_pauses_and_delay_no_others() {
 
 #[cfg(test)]
 #[test]
-fn a_pause_covers_the_work_of_the_followers_and_as_much_time_as_all_members_took() {
+fn a_pause_is_as_long_as_its_write() {
     for (case, visits, elapsed_ms, pause_ms) in [
-        ("a slow processor", 2_000_000, 250, 750),
-        ("a client that gives up", 2_000_000, 1, 300),
-        ("one share", 200_000, 1, 30),
+        ("a slow processor", 2_000_000, 250, 250),
+        ("a client that gives up", 2_000_000, 1, 100),
+        ("one share", 200_000, 1, 10),
         ("an outage", 200_000, 7_000, 3_000),
     ] {
         assert_eq!(pause_after(visits, Duration::from_millis(elapsed_ms)).as_millis(), pause_ms, "{case}");
