@@ -45,26 +45,33 @@ def send(port: int, method: str, path: str, body: str = "") -> Any:
 
 
 @contextlib.contextmanager
-def memory_limit(name: str, limit_bytes: int) -> Iterator[list[str] | None]:
-    """Creates a control group below that of this process, in which the kernel kills a process beyond the limit.
+def control_group(name: str, files: dict[str, str], limit: int) -> Iterator[Path | None]:
+    """Creates a control group below that of this process. Returns the file of its limit, or None if it cannot be created.
 
-    Returns the words that start a command in this group, or None if it cannot be created.
+    `files` has the name of that file for a controller of cgroup v1, and under "" for v2.
     """
     for line in Path("/proc/self/cgroup").read_text().splitlines():
-        _, controller, own = line.split(":", 2)
-        limit = {"memory": "memory.limit_in_bytes", "": "memory.max"}.get(controller)
-        parent = Path("/sys/fs/cgroup", controller, own.lstrip("/"))
-        if limit and (parent / "cgroup.procs").exists() and os.access(parent, os.W_OK):
+        _, controllers, own = line.split(":", 2)
+        file = files.get(controllers.split(",")[0])
+        parent = Path("/sys/fs/cgroup", controllers, own.lstrip("/"))
+        if file and (parent / "cgroup.procs").exists() and os.access(parent, os.W_OK):
             group = parent / name
             group.mkdir()
             try:
-                if (group / limit).exists():
-                    (group / limit).write_text(str(limit_bytes))
-                    yield ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+                if (group / file).exists():
+                    (group / file).write_text(str(limit))
+                    yield group / file
                     return
             finally:
                 group.rmdir()
     yield None
+
+
+@contextlib.contextmanager
+def memory_limit(name: str, limit_bytes: int) -> Iterator[list[str] | None]:
+    """Returns the words that start a command which the kernel kills beyond the limit, or None without control groups."""
+    with control_group(name, {"memory": "memory.limit_in_bytes", "": "memory.max"}, limit_bytes) as file:
+        yield ["sh", "-c", f'echo $$ > {file.parent}/cgroup.procs && exec "$@"', "sh"] if file else None
 
 
 class Member:

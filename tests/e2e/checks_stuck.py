@@ -4,14 +4,21 @@ import contextlib
 import os
 import pathlib
 import re
+import sys
 import time
 
 import gateway
+import grpc
 from checking import check, eventually, expect, expect_equal
 from cluster import can_write, connect, is_running, request
 from disks import HANGS, FaultyDisk
 from programs import etcdctl, etcdctl_command, start
 from threads import frozen_core, thread_states
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
+import greedy_clients as greedy  # noqa: E402
+from greedy_clients import TIMEOUT, pb  # noqa: E402
+from members import control_group  # noqa: E402
 
 TTL = 30
 # A blocked core stops its member after this many seconds.
@@ -185,6 +192,35 @@ def stuck_surroundings(ctx):
     for member in (paused, hanging):
         ctx.put(member, "/k", "after")
         expect("runs Raft" not in member.output(), f"{member.name} has reported a stall")
+
+
+@check("stuck-cpu-limit")
+def stuck_cpu_limit(ctx):
+    """The largest allowed transaction on 1 % of a core causes no stall, which precedes each exit of a stuck member."""
+    stack = contextlib.ExitStack()
+    ctx.cleanups.append(stack.close)
+    # The quota is in microseconds for each 100 ms.
+    quota = stack.enter_context(control_group(f"{ctx.dir.name}-{os.getpid()}", {"cpu": "cpu.cfs_quota_us", "": "cpu.max"}, 1000))
+    (member,) = ctx.static_cluster(1)
+    channel = stack.enter_context(greedy.connect(member.address))
+    # Each key has a directory, so 128 comparisons visit almost the limit of 2 million nodes.
+    greedy.fill(channel, [b"/svc/%d/addr" % number for number in range(7800)], b"v")
+    compare = pb.Compare(**greedy.prefix(b"/svc/"), result=pb.Compare.GREATER, target=pb.Compare.VERSION, version=0)
+    txn = pb.TxnRequest(compare=[compare] * 128, success=[pb.RequestOp(request_put=pb.PutRequest(key=b"done"))])
+
+    if quota:
+        quota.with_name("cgroup.procs").write_text(str(member.process.pid))
+    else:
+        ctx.note("the CPU limit was not enforced")
+    call = pb.KVStub(channel).Txn.future(txn, TIMEOUT)
+    with contextlib.suppress(grpc.FutureTimeoutError):
+        call.exception(STUCK / 2)
+    ctx.note(f"the core was {'done' if call.done() else 'still busy'} when the limit ended")
+    if quota:
+        (quota.parent.parent / "cgroup.procs").write_text(str(member.process.pid))
+    expect(call.result().succeeded, "the transaction has skipped comparisons")
+    ctx.wait_healthy([member])
+    expect("runs Raft" not in member.output(), "the member has reported a stall")
 
 
 @check("stuck-exits", timeout=240, slow=True)
