@@ -106,6 +106,14 @@ def stuck_follower(ctx):
     freeze_until_exit(ctx, leads=False)
 
 
+def watch_with_leader(ctx, member, agent, key):
+    channel = grpc.insecure_channel(member.address, [("grpc.primary_user_agent", agent), ("grpc.enable_http_proxy", 0)])
+    ctx.cleanups.append(channel.close)
+    responses = pb.WatchStub(channel).Watch(iter([greedy.watch_request(key)]), STUCK, [("hasleader", "true")])
+    next(responses)
+    return responses
+
+
 @check("stuck-briefly")
 def stuck_briefly(ctx):
     """A stalled follower ends the requests that wait for it, recovers, and obeys SIGTERM."""
@@ -117,10 +125,14 @@ def stuck_briefly(ctx):
     for _ in range(3):
         reused.request("PUT", "/v2/keys/k?value=v")
         reused.getresponse().read()
+    # Only the first watch can move: the second would repeat the last event, and the third library may do so.
+    watches = [watch_with_leader(ctx, member, *case) for case in [("grpc-go/1", b"/quiet"), ("grpc-go/1", b"/k"), ("grpc-java/1", b"/quiet")]]
     with frozen_core(member):
         expect_equal(ctx.http("PUT", member.key("/k"), {"value": "v"}, timeout=25).status, 500, "a write that waits for the core")
         expect_equal(reused.sock.recv(1), b"", "the end of the connection on the core thread")
         expect_stall(ctx, member)
+        ends = [(watch.code().name, watch.details() == "etcdserver: no leader") for watch in watches]
+        expect_equal(ends, [("UNAVAILABLE", False), ("UNAVAILABLE", True), ("UNAVAILABLE", True)], "the codes of the watches, and `no leader`")
     ctx.wait_healthy(members)
     expect_equal(ctx.get(member, "/refused").status, 404, "the write that was refused")
 
