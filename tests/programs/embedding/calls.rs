@@ -60,6 +60,29 @@ async fn a_loop_of_local_reads_lets_other_tasks_run() -> Result<(), Error> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_local_read_returns_the_same_as_the_service() -> Result<(), Error> {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    let v3 = server.client().v3();
+    let first = v3.put("/dir/k", "old").await?.revision;
+    for key in ["/dir/k", "/dir/_hidden", "flat"] {
+        v3.put(key, "new").await?;
+    }
+    let keys = ["/dir/k", "/dir/_hidden", "flat", "/dir", "/missing", ""].map(Keys::from);
+    for keys in keys.into_iter().chain([Keys::prefix("/dir/")]) {
+        let range = || v3.range(keys.clone());
+        for read in
+            [range(), range().keys_only(), range().count_only(), range().limit(1), range().at_revision(first)]
+        {
+            assert_eq!(read.clone().allow_stale().await, read.clone().await, "{read:?}");
+        }
+    }
+    server.shutdown().await.unwrap();
+    assert!(matches!(v3.range("flat").allow_stale().await, Err(Error::Unavailable(_))));
+    Ok(())
+}
+
 /// The readers share requests to the core, and none may get the answer to an earlier one.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_reads_see_the_writes_of_another_member() -> Result<(), Error> {
