@@ -82,7 +82,7 @@ mod calls {
     /// Turns transparent huge pages off for the whole process.
     #[cfg(feature = "server")]
     pub(crate) fn disable_huge_pages() -> io::Result<()> {
-        Ok(nix::sys::prctl::set_thp_disable(true)?)
+        Ok(rustix::thread::disable_transparent_huge_pages(true)?)
     }
 
     /// From now on, a descendant whose parent ends becomes a child of this process.
