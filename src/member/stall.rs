@@ -65,18 +65,22 @@ impl Stall {
 }
 
 #[cfg(test)]
-#[test]
-fn a_stall_ends_the_requests_of_all_threads() {
+mod tests {
+    use super::*;
     use futures_util::FutureExt as _;
-    let stall = Stall::default();
-    let mut requests = [(); SHARDS + 1].map(|()| stall.limit(std::future::pending::<()>()).boxed());
-    std::thread::scope(|scope| {
-        for request in &mut requests {
-            scope.spawn(move || assert!(request.now_or_never().is_none()));
+
+    #[test]
+    fn a_stall_ends_the_requests_of_all_threads() {
+        let stall = Stall::default();
+        let mut requests = [(); SHARDS + 1].map(|()| stall.limit(std::future::pending::<()>()).boxed());
+        std::thread::scope(|scope| {
+            for request in &mut requests {
+                scope.spawn(move || assert!(request.now_or_never().is_none()));
+            }
+        });
+        stall.set(true);
+        for request in requests {
+            assert!(matches!(request.now_or_never(), Some(Err(BackendError::Timeout))));
         }
-    });
-    stall.set(true);
-    for request in requests {
-        assert!(matches!(request.now_or_never(), Some(Err(BackendError::Timeout))));
     }
 }
