@@ -30,6 +30,7 @@ from cluster import request
 from driver import Loop, expect_alive
 from fleet import NEVER, Fleet, SecretFleet, healing, names, probe, secret_file, wait_for, wait_for_log, wipe
 from hosts import Hosts
+from manual import blocks
 from operating import PATIENCE, endpoints, quorate
 
 FORWARDS = "forwarding clients to its members"
@@ -239,9 +240,9 @@ def go_back(ctx, machines):
         wait_for(lambda m=machine: ASIDE in ctx.run(ctx.programs["quorate"], "recover", m.data).stderr, "the way back is named")
     for machine in machines:
         machine.kill()
-        shutil.rmtree(machine.data / "member", ignore_errors=True)
-        (machine.data / ASIDE / "member").rename(machine.data / "member")
-        (machine.data / "member/notes/superseded").unlink(missing_ok=True)
+        [commands] = blocks("If the recovered member is lost")
+        done = ctx.run("bash", "-ec", commands.replace("/var/lib/quorate", str(machine.data)))
+        expect_equal(done.returncode, 0, f"the exit code of the manual's commands ({done.stderr})")
     return named_survivor(ctx, [machine.start() for machine in machines])
 
 

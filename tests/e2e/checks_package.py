@@ -232,7 +232,7 @@ def completely(ctx):
     names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
     names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "checks_fleet_clients.py", "../hosts/recipes.py")
-    names += ("checks_lock_queues.py", "../hosts/locks.py")
+    names += ("checks_lock_queues.py", "../hosts/locks.py", "checks_after_recovery.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust.
     manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
