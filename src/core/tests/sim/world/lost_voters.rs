@@ -100,7 +100,7 @@ impl World {
             return self.coverage.note("lost voters that reach no recovered member");
         }
         let is_hasty = off.len() == 1 && self.options.election_ticks * TICK_MS < SURVEY_MS;
-        assert!(is_hasty, "the lost voters have elected a leader");
+        assert!(is_hasty, "the lost voters have elected a leader, although they reach {witnesses:?}");
         self.excuse(Excuse::OnlyVoterIsFaster);
     }
 }
