@@ -201,15 +201,15 @@ async fn the_causes_of_a_failed_start_name_fields_and_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_without_a_quorum_names_the_field_that_recovers_the_cluster() {
+async fn a_backup_without_a_quorum_names_the_call_that_recovers_the_cluster() {
     let mut cluster = Cluster::start_with(3, use_default_election_timeout).await;
     let dir = tempfile::tempdir().unwrap();
     let urls = cluster.members.iter().flat_map(|member| member.server.as_ref().unwrap().client_urls());
     let client = Client::new(urls).unwrap();
     cluster.stop(1).await;
     cluster.stop(2).await;
-    let names_field = |error: Error| error.to_string().contains("see `Config::force_new_cluster`");
-    eventually("the advice", async || client.backup(dir.path().join("backup")).await.is_err_and(names_field))
+    let names_call = |error: Error| error.to_string().contains("see `Server::recover`");
+    eventually("the advice", async || client.backup(dir.path().join("backup")).await.is_err_and(names_call))
         .await;
 }
 
