@@ -143,7 +143,7 @@ case $* in
         printf '%s\n' "$optimized"/{quorate,etcdctl}
         ;;
     *)
-        echo "usage: deploy/package/build.sh [--pgo | --target PROCESSOR-unknown-linux-musl]" >&2
+        echo "usage: deploy/package/build.sh [--pgo | --target ARCH-unknown-linux-musl]" >&2
         exit 2
         ;;
 esac

@@ -47,7 +47,7 @@ CONFIG = "application/vnd.oci.image.config.v1+json"
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--programs", metavar="DIR", type=pathlib.Path, required=True, help="contains quorate and etcdctl")
-    parser.add_argument("--arch", choices=ARCHES, required=True, help="the processor for which they were built")
+    parser.add_argument("--arch", choices=ARCHES, required=True, help="the architecture for which they were built")
     parser.add_argument("--run", metavar="DIR", type=pathlib.Path, help="the same programs for this machine, if --programs cannot run here")
     parser.add_argument("--out", metavar="DIR", type=pathlib.Path, required=True)
     parser.add_argument("--fast", action="store_true", help="for tests: compress less, and accept unoptimized programs")

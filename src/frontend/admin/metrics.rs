@@ -245,7 +245,7 @@ fn process(metrics: &mut Metrics, app: &App) {
     gauge("process_open_fds", "Open files and sockets.", open_files);
     gauge("process_max_fds", "Limit of open files and sockets.", max_files);
     if let Some(seconds) = cpu {
-        metrics.counter("process_cpu_seconds_total", "Processor time of all threads.", seconds);
+        metrics.counter("process_cpu_seconds_total", "CPU time of all threads.", seconds);
     }
     metrics.counter(
         "quorate_log_dropped_lines_total",

@@ -96,7 +96,7 @@ impl Tool for Args {
 
 async fn undo(args: &Args) -> Result<(), Failure> {
     let remote =
-        &mut Remote::new(&args.connection, "/v2/undo", "the rights to read and write the whole prefix")?;
+        &mut Remote::new(&args.connection, "/v2/undo", "permission to read and write the whole prefix")?;
     if let Some(path) = &args.apply {
         let batches = plan::load(path).map_err(|error| match error {
             BackupError::Damaged { reason, .. } => {
@@ -306,7 +306,7 @@ async fn preview(
     }
     if may_harm_owners {
         warn(
-            "a member of 0.2.0 does not say which keys have a living lease or TTL. Such keys are changed too",
+            "a member of 0.2.0 does not say which keys have a live lease or TTL. Such keys are changed too",
         );
     }
     if found.may_lack_expiries {

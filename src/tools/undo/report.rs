@@ -29,7 +29,7 @@ const TEXTS: [(Outcome, &str, &str, &str); 9] = [
     (
         Outcome::Owned,
         "owned",
-        "left alone, because they have a living lease or TTL (see --leases)",
+        "left alone, because they have a live lease or TTL (see --leases)",
         "left alone",
     ),
     (

@@ -46,7 +46,7 @@
 //!
 //! # When the disks hang
 //!
-//! No entry is committed then, so no renewal succeeds. Two things keep the leases of living clients:
+//! No entry is committed then, so no renewal succeeds. Two things keep the leases of live clients:
 //!
 //! - The leader's clock stops soon after the oldest entry that it has not applied. So nothing expires while
 //!   its renewal waits for a disk. `shortest_ttl` decides how soon.
