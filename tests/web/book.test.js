@@ -61,3 +61,30 @@ test("the search finds a section without a network", async (t) => {
   assert.deepEqual(requests.filter((url) => !url.startsWith("file:")), []);
   assert.deepEqual(page.errors, []);
 });
+
+const FIRST_RESULTS = {
+  "bootstrap": "discovery.html",
+  "split brain": "repair.html",
+  "CPU": "sizing.html",
+  "permissions": "security.html",
+  "rate limit": "tenants.html",
+  "leader election": "locks.html",
+  "cron": "locks.html",
+  "rolling upgrade": "upgrade.html",
+  "disaster recovery": "backup.html",
+};
+
+test("the usual terms lead to their pages first", async (t) => {
+  const browser = await startBrowser();
+  t.after(() => browser.close());
+  const page = await openPage(browser, "about:blank", { offline: true });
+  page.setDefaultTimeout(120_000);
+
+  const found = {};
+  for (const term of Object.keys(FIRST_RESULTS)) {
+    await page.goto(`${address("index.html")}?search=${encodeURIComponent(term)}`);
+    const link = await page.locator("#mdbook-searchresults a").first().getAttribute("href");
+    found[term] = link.split("?")[0];
+  }
+  assert.deepEqual(found, FIRST_RESULTS);
+});
