@@ -463,12 +463,14 @@ const UNSUPERVISED: &[&str] = &[
     "transport/serve.rs",
     "transport/snapshot/receiver.rs",
     // The caller waits for the result.
+    "embed/tasks.rs",
     "member/core/published.rs",
     "member/core/thread.rs",
     "server/peer_routes.rs",
     "tls/port.rs",
     "transport/verify.rs",
     // The work outlives a member.
+    "embed/examples",
     "server/hosted.rs",
     "server/process/mod.rs",
 ];
@@ -488,6 +490,7 @@ fn threads_and_long_lived_tasks_have_a_supervisor() {
     let src = root().join("src");
     let folders = [
         "discovery",
+        "embed",
         "frontend",
         "logging",
         "member",

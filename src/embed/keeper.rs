@@ -4,18 +4,17 @@
 //! dropped its future. The shutdown of an embedded member stops these tasks, and waits for them.
 
 use super::error::Error;
-use super::local::{Local, until_stopped};
+use super::local::{Local, supervisor_task, until_stopped};
 use crate::member::{ServerError, StopCause};
+use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{Instrument as _, Span};
 
 /// Dropping this lets the task release.
 #[derive(Debug)]
 pub(super) struct Keeper {
     guard: DropGuard,
-    task: JoinHandle<Result<(), Error>>,
+    ended: oneshot::Receiver<Result<(), Error>>,
 }
 
 /// Tells the task when to end.
@@ -48,9 +47,8 @@ impl Keeper {
         let dropped = CancellationToken::new();
         let stop = Stop { requested: dropped.child_token(), dropped: dropped.clone() };
         let (sender, acquired) = oneshot::channel();
-        let span = member.as_ref().map_or_else(Span::none, |member| member.span.clone());
-        let work = until_stopped(member, Box::pin(work(sender, stop.clone()))).instrument(span);
-        let task = tokio::spawn(async move {
+        let work = until_stopped(member.clone(), Box::pin(work(sender, stop.clone())));
+        let work = async move {
             let Some(mut shutdown) = shutdown else { return work.await };
             let mut work = std::pin::pin!(work);
             tokio::select! {
@@ -58,9 +56,12 @@ impl Keeper {
                 _ = shutdown.wait_for(|has_begun| *has_begun) => stop.requested.cancel(),
             }
             work.await
-        });
+        };
+        let (end, ended) = oneshot::channel();
+        let work = work.map(|result| _ = end.send(result));
+        tokio::spawn(supervisor_task(member.as_ref(), "keeper", Box::pin(work)));
 
-        let keeper = Self { guard: dropped.drop_guard(), task };
+        let keeper = Self { guard: dropped.drop_guard(), ended };
         match acquired.await {
             Ok(acquired) => Ok((keeper, acquired)),
             Err(_) => Err(keeper.release().await.err().unwrap_or_else(shutting_down)),
@@ -69,7 +70,9 @@ impl Keeper {
 
     pub(super) async fn release(self) -> Result<(), Error> {
         drop(self.guard);
-        self.task.await.map_err(|error| Error::of_task(&error))?
+        self.ended
+            .await
+            .map_err(|_| Error::Unavailable("the task has panicked, or its runtime has stopped".to_owned()))?
     }
 }
 

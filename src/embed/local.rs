@@ -34,6 +34,18 @@ impl Local {
     }
 }
 
+/// Returns a task that outlives its call. Its panic stops the embedded member, if there is one.
+pub(super) fn supervisor_task(
+    member: Option<&Local>,
+    name: &'static str,
+    work: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    match member {
+        Some(member) => member.span.in_scope(|| member.handle.supervisor().task(name, work)),
+        None => work,
+    }
+}
+
 /// Runs work that waits through outages, until the embedded member ends, if there is one.
 pub(super) async fn until_stopped<T>(
     member: Option<Local>,

@@ -1,8 +1,9 @@
 //! Deletes the key of a registration, a leadership or a lock, also after an outage.
 
 use super::error::Error;
-use super::local::{Local, until_stopped};
+use super::local::{Local, supervisor_task, until_stopped};
 use crate::net::backoff::Backoff;
+use futures_util::FutureExt as _;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -44,7 +45,8 @@ where
                 }
             }
         };
-        tokio::spawn(timeout(ttl.saturating_add(OUTAGE_MAX), until_stopped(member, Box::pin(retry))));
+        let retry = timeout(ttl.saturating_add(OUTAGE_MAX), until_stopped(member.clone(), Box::pin(retry)));
+        tokio::spawn(supervisor_task(member.as_ref(), "release", Box::pin(retry.map(drop))));
     }
     released
 }

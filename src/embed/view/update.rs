@@ -8,7 +8,7 @@
 
 use super::{Snapshot, State, View};
 use crate::embed::error::Error;
-use crate::embed::local::{Local, until_stopped};
+use crate::embed::local::{Local, supervisor_task, until_stopped};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
@@ -110,14 +110,16 @@ pub(in crate::embed) async fn follow<S: Source>(
         let state = state.borrow();
         (state.version, state.is_stale())
     };
-    tokio::spawn(async move {
+    let followed = member.clone();
+    let update = async move {
         tokio::select! {
-            Err(end) = until_stopped(member, Box::pin(updater.run(listed))) => {
+            Err(end) = until_stopped(followed, Box::pin(updater.run(listed))) => {
                 updater.state.send_modify(|state| state.end = Some(end));
             }
             () = updater.state.closed() => {}
         }
-    });
+    };
+    tokio::spawn(supervisor_task(member.as_ref(), "view", Box::pin(update)));
     Ok(View { state, seen })
 }
 

@@ -9,6 +9,7 @@ use quorate::internals::store::Key;
 use quorate::{Error, Server, StopCause};
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 /// Runs an action if the thread with this name wakes it.
 struct OnThread<F>(&'static str, F);
@@ -75,4 +76,34 @@ async fn a_panic_of_the_watch_thread_stops_the_member() {
     assert!(end.to_string().contains("`watches` panicked"), "{end}");
     assert!(matches!(wait_for("the end of the watch", other.next()).await, Some(Err(_))));
     assert_eq!(server.shutdown().await, Err(end));
+}
+
+struct Panics;
+
+impl Wake for Panics {
+    fn wake(self: Arc<Self>) {
+        panic!("on purpose");
+    }
+}
+
+#[tokio::test]
+async fn a_panic_of_the_task_behind_a_registration_or_a_view_stops_the_member() {
+    for task in ["keeper", "view"] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start(config(dir.path())).await;
+        let v3 = server.client().v3();
+        let mut view = v3.follow("/k").await.unwrap();
+        let mut call = match task {
+            "keeper" => v3.register("/other", "v", Duration::from_secs(3600)).map(drop).boxed(),
+            _ => view.changed().map(drop).boxed(),
+        };
+        let panicking = Waker::from(Arc::new(Panics));
+        assert!(call.poll_unpin(&mut Context::from_waker(&panicking)).is_pending());
+        _ = v3.put("/k", "v").await;
+
+        let end = wait_for("the end", server.ended()).await.unwrap_err();
+        assert!(end.to_string().contains(&format!("`{task}` panicked")), "{end}");
+        drop(call);
+        assert_eq!(server.shutdown().await, Err(end));
+    }
 }
