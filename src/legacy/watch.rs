@@ -82,7 +82,7 @@ pub trait Watch: Send + 'static {
     fn registered_index(&self) -> u64;
     /// Returns an index up to which `next` has returned all events. Call this only after `next` was pending.
     fn seen(&self) -> u64;
-    /// Returns the next item; `None` when the watch has ended.
+    /// Returns the next item; `None` when the watch has ended. Cancelling the call loses no item.
     fn next(&mut self) -> impl Future<Output = Option<WatchItem>> + Send;
 }
 

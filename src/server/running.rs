@@ -254,8 +254,9 @@ impl Server {
     /// prefer `shutdown` for a restart with the same disk.
     ///
     /// A member with a discovery token, or with a list and a secret, can always start again. While self-healing
-    /// is off, it keeps its place and its vote. Any other member of a cluster without self-healing is removed for
-    /// good, as by [`Client::remove_member`](crate::Client::remove_member).
+    /// is off, it keeps its place and its vote. A secret whose first line is `none` does not count. Any other member
+    /// of a cluster without self-healing is removed for good, as by
+    /// [`Client::remove_member`](crate::Client::remove_member).
     ///
     /// # Errors
     /// [`LeaveError::StillMember`] if the member may have kept its place: for example, it is the last voter, the

@@ -40,6 +40,7 @@ const TTL: Duration = Duration::from_secs(6);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
+    // A full pipe would block this subscriber and `println!`. A real service logs through a queue.
     tracing_subscriber::fmt::init();
     let config = config()?;
     let mut terminate = signal(SignalKind::terminate())?;
