@@ -125,10 +125,11 @@ impl Elections {
 /// excludes two cases in which `raft` would panic:
 /// - after this member received a snapshot and before the snapshot is on disk, because `hup`
 ///   reads the log from `applied`, and the snapshot has replaced that part;
-/// - if the only voter, which wins at once, does not have its whole log on disk.
+/// - if the only voter, which wins at once, does not have its whole log on disk. That includes a leader, because
+///   a `MsgTimeoutNow` with a higher term makes it campaign again.
 pub(crate) fn may_campaign(node: &RaftNode, log: &Log, participant: &Participant) -> bool {
     let raft = node.raft();
-    let wins_at_once = raft.state != StateRole::Leader && raft.prs().is_singleton();
+    let wins_at_once = raft.prs().is_singleton();
     log.writes().may_campaign()
         && node.has_keys()
         && participant.may_lead(node)

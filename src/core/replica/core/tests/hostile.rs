@@ -74,7 +74,11 @@ impl Hostile {
                 lost_entries: false,
             };
         }
-        let member = Replica::new(config, recovered, Duration::ZERO).unwrap();
+        let mut member = Replica::new(config, recovered, Duration::ZERO).unwrap();
+        // The only voter campaigns only after a survey. Some seeds leave it waiting.
+        if member.node.is_single_voter() && !seed.is_multiple_of(7) {
+            member.step(Duration::ZERO, Input::Reports { reports: vec![], complete: true });
+        }
         Self { rng, member, now: Duration::ZERO }
     }
 
@@ -172,7 +176,7 @@ impl Hostile {
 #[test]
 fn random_messages_neither_stop_a_member_nor_change_committed_entries() {
     let (mut led, mut campaigned) = (0, 0);
-    for seed in 0..450 {
+    for seed in 0..4_500 {
         let mut hostile = Hostile::new(seed);
         let (mut committed, mut unwritten) = (BTreeMap::<u64, u64>::new(), Vec::new());
         for _ in 0..60 {
@@ -215,5 +219,5 @@ fn random_messages_neither_stop_a_member_nor_change_committed_entries() {
         }
         assert!(hostile.member.node.raft().term < 1 << 40, "seed {seed}: the term is too high");
     }
-    assert!(led > 500 && campaigned > led + 100, "{led} {campaigned}");
+    assert!(led > 5_000 && campaigned > led + 1_000, "{led} {campaigned}");
 }
