@@ -12,7 +12,8 @@
 //! A member is *stranded* from its start until it knows a leader. It is stranded again when it has lost its leader,
 //! and a survey shows that none can be elected. So no election strands a member, however long it takes. A stranded
 //! member votes only after a survey that the candidate has answered. Lost voters that boot again therefore hear of
-//! the recovery before they elect each other.
+//! the recovery before they elect each other. The only voter, and a member that was refused as removed, also
+//! campaign only after a complete survey.
 //!
 //! A dispute lasts, also through restarts. The member names it in each call, and the recovered cluster then names
 //! it in its reports. Nobody gives way to a disputed recovery, and both sides raise the alarm while they meet. Two
@@ -53,9 +54,22 @@ impl Participant {
         watch.refused_at.is_none() && self.ticks >= since + SURVEY_TIMEOUTS * node.election_ticks()
     }
 
+    /// Whether this member needs a complete survey before it votes for itself. Other candidates need not wait,
+    /// because their voters do.
+    pub(super) fn awaits_survey(&self, node: &RaftNode) -> bool {
+        let watch = &self.recovery;
+        watch.is_stranded()
+            && node.state().members.len() > 1
+            && (watch.refused_at.is_some() || node.is_single_voter())
+            && !watch.answered.contains(&node.id())
+    }
+
     /// Processes [`Input::Refused`](crate::replica::Input::Refused).
     pub(crate) fn on_refused(&mut self) {
-        self.recovery.refused_at = Some(self.ticks);
+        // The earlier surveys have missed the cluster that refuses this member.
+        if self.recovery.refused_at.replace(self.ticks).is_none() {
+            self.recovery.answered.clear();
+        }
         self.schedule.hurry();
     }
 
@@ -108,9 +122,9 @@ impl Participant {
             !self.conflicts.contains(*from)
                 && found.iter().all(|(sender, later)| sender != from && is_before(report, &later.recovery))
         });
-        self.recovery.note_answers(&old, is_complete);
         let others_expect_leader = old.values().any(|report| report.participates && !report.is_stranded);
         old.insert(node.id(), own);
+        self.recovery.note_answers(&old, is_complete);
         let can_elect = can_elect(&old);
         if is_complete && has_lost_leader && !can_elect {
             self.recovery.expects_leader = false;

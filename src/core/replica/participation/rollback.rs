@@ -84,7 +84,9 @@ impl Participant {
 
     /// Whether this member would accept itself as the leader. It does not while it is about to give way.
     pub(crate) fn may_lead(&self, node: &RaftNode) -> bool {
-        self.accepts_log(node.log().last_position()) && self.recovery.followed.is_none()
+        self.accepts_log(node.log().last_position())
+            && self.recovery.followed.is_none()
+            && !self.awaits_survey(node)
     }
 
     /// Adds to a vote request the last log index that the voter was known to have on disk.

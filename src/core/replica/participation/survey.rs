@@ -54,9 +54,8 @@ impl Participant {
 
     /// Some members have answered a survey, or all that will if it is `complete`.
     pub(crate) fn on_answered(&mut self, node: &RaftNode, complete: bool) {
-        // The slowest member may be the only one that knows that this one has lost its data. Or it was
-        // recovered, and the only voter would elect itself without asking again.
-        self.has_surveyed |= complete || !(node.has_empty_log() || node.is_single_voter());
+        // The slowest member may be the only one that knows that this one has lost its data.
+        self.has_surveyed |= complete || !node.has_empty_log();
     }
 
     /// Returns the verdict after these reports of other members. The caller must [`Self::accept`] it.

@@ -75,8 +75,6 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
     SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    OnlyVoterIsFaster: "The only voter starts after a recovery, and its election timeout ends before its first survey.",
-        [Errors 2];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
         [Errors 1];
 

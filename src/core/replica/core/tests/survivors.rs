@@ -312,6 +312,7 @@ fn the_only_voter_does_not_elect_itself_while_it_is_about_to_give_way() {
         let mut state = state_at(10);
         state.membership = ConfState::from((vec![1], vec![2, 3, 4]));
         let mut member = member_with(1, state);
+        survey(&mut member, vec![], true);
         survey(&mut member, reports, false);
         for _ in 0..30 {
             member.step(NOW, Input::Tick);
@@ -402,6 +403,27 @@ fn a_refused_member_offers_no_recovery_and_votes_only_after_a_complete_survey() 
     // The refusal may have come from a copy.
     survey(&mut member, vec![stranded(2, 10)], true);
     assert!(receive(&mut member, MessageType::MsgRequestVote));
+}
+
+#[test]
+fn the_only_voter_and_a_refused_member_campaign_only_after_a_complete_survey() {
+    let campaigns = |member: &mut Replica| {
+        tick(member, 100);
+        member.node.raft().state != raft::StateRole::Follower
+    };
+    let mut alone = state_at(10);
+    alone.membership = ConfState::from((vec![1], vec![2, 3, 4]));
+    let mut refused = member(1, 10);
+    survey(&mut refused, vec![stranded(2, 10)], true);
+    refused.step(NOW, Input::Refused);
+
+    for mut member in [member_with(1, alone), refused] {
+        survey(&mut member, vec![stranded(2, 10)], false);
+        assert!(!campaigns(&mut member));
+        survey(&mut member, vec![stranded(2, 10)], true);
+        assert!(campaigns(&mut member));
+    }
+    assert!(campaigns(&mut member(1, 10)), "a silent member delays no other candidate");
 }
 
 #[test]

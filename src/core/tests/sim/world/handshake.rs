@@ -22,7 +22,7 @@ const ANNOUNCE: u64 = 1 << 62;
 const CONNECT_EVERY_TICKS: u32 = 10;
 
 /// Time until the reports for a survey are processed.
-pub(super) const SURVEY_MS: u64 = 250;
+const SURVEY_MS: u64 = 250;
 
 /// Further time until the call to a silent machine fails.
 const SILENCE_MS: u64 = 750;

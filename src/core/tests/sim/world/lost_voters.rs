@@ -2,9 +2,7 @@
 //! If they reach a member of the recovered cluster, they must elect nobody, and so acknowledge no write.
 
 use super::errors::WRITE_EVERY_MS;
-use super::handshake::SURVEY_MS;
 use super::{TICK_MS, World};
-use crate::excuses::Excuse;
 use crate::member::Member;
 use quorate_core::replica::Presence;
 use rand::RngExt as _;
@@ -38,8 +36,8 @@ impl World {
             }
             self.note_witnesses(&off, survivor, &mut witnesses);
             self.live_and_write(TICK_MS, TICK_MS);
-            if off.iter().any(|at| self.members[*at].leads()) {
-                return self.excuse_old_leader(&off, &witnesses);
+            if let Some(leader) = off.iter().find(|at| self.members[**at].leads()) {
+                return self.check_old_leader(*leader, &witnesses);
             }
         }
         for (at, reached) in witnesses {
@@ -95,12 +93,15 @@ impl World {
         }
     }
 
-    fn excuse_old_leader(&mut self, off: &[usize], witnesses: &Witnesses) {
-        if witnesses.values().any(BTreeSet::is_empty) {
-            return self.coverage.note("lost voters that reach no recovered member");
-        }
-        let is_hasty = off.len() == 1 && self.options.election_ticks * TICK_MS < SURVEY_MS;
-        assert!(is_hasty, "the lost voters have elected a leader, although they reach {witnesses:?}");
-        self.excuse(Excuse::OnlyVoterIsFaster);
+    /// Only voters that reach no recovered member may have elected this leader.
+    fn check_old_leader(&mut self, leader: usize, witnesses: &Witnesses) {
+        let is_unaware = |at: usize| witnesses.get(&at).is_none_or(BTreeSet::is_empty);
+        let voters = &self.state_of(leader).membership.voters;
+        let unaware = voters.iter().filter(|id| is_unaware((**id - 1) as usize)).count();
+        assert!(
+            is_unaware(leader) && unaware > voters.len() / 2,
+            "the lost voters have elected a leader, although they reach {witnesses:?}"
+        );
+        self.coverage.note("lost voters that reach no recovered member");
     }
 }
