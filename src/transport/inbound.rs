@@ -240,8 +240,8 @@ impl peer_server::Peer for Service {
             inbox.disputes(asker, disputed);
         }
         let mut report = if report { inbox.report().await.ok() } else { None };
-        if let Some(recoveries) = report.as_mut().and_then(|report| report.recoveries.as_mut()) {
-            super::recovery_proofs::sign(recoveries, &identity.key, identity.member_id, &identity.peer_urls);
+        if let Some(report) = &mut report {
+            super::recovery_proofs::sign_own(report, &identity.key, identity.member_id, &identity.peer_urls);
         }
         Ok(Response::new(identity.key.sign_identity(&Identity {
             cluster: identity.cluster_id,

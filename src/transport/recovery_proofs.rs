@@ -4,11 +4,22 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::keys::{MemberKey, Purpose, signer};
-use crate::proto::peer::{RECOVERIES_MAX, Recoveries, RecoveryProof};
+use crate::proto::peer::{RECOVERIES_MAX, Recoveries, RecoveryProof, Report};
 
 /// Adds a proof of each recovery that this member has made itself.
 ///
-/// It signs anew for each report, so that a copy of the data directory names its own address.
+/// It signs anew for each report, so that a copy of the data directory names its own address. A cloned machine
+/// may still advertise the original's URLs, but machines can join it only when its member list has its real ones.
+pub(super) fn sign_own(report: &mut Report, key: &MemberKey, member: u64, advertised: &[String]) {
+    let Some(recoveries) = &mut report.recoveries else { return };
+    let own = report.membership.iter().flat_map(|it| &it.members).filter(|it| it.id == member);
+    let urls: Vec<_> =
+        own.flat_map(|it| &it.peer_urls).filter(|url| advertised.contains(url)).cloned().collect();
+    if !urls.is_empty() {
+        sign(recoveries, key, member, &urls);
+    }
+}
+
 pub(super) fn sign(recoveries: &mut Recoveries, key: &MemberKey, member: u64, peer_urls: &[String]) {
     for recovery in &recoveries.own {
         let mut proof = RecoveryProof {

@@ -262,8 +262,7 @@ def dies_early(ctx):
     expect_keys(others, [KEY])
 
 
-@check("recovered-copy-has-a-real-machine", timeout=300, slow=True)
-def rehearsal(ctx):
+def rehearse(ctx, keeps_url):
     """While the fleet is off, one of its machines starts empty, and the token leads it to a recovered copy."""
     fleet = Fleet(ctx, flags=(*FAST, "-cluster-secret-file", secret_file(ctx)), vote_delay=NEVER)
     original, *voters = fleet.found(3)
@@ -272,7 +271,8 @@ def rehearsal(ctx):
     expect_keys(fleet.running, [KEY])
     for machine in fleet.machines:
         machine.kill()
-    copy = ctx.member(original.name, "-name", original.name, *ctx.urls(), *fleet.flags)
+    clone = ("-initial-advertise-peer-urls", f"http://{original.host}:{original.peer_port}") if keeps_url else ()
+    copy = ctx.member(original.name, "-name", original.name, *ctx.urls(), *fleet.flags, *clone)
     shutil.copytree(original.data, copy.data)
     recover(ctx, named_survivor(ctx, [copy.start()]))
     write(copy, "/rehearsed")
@@ -284,6 +284,17 @@ def rehearsal(ctx):
     wait_for_log([voters[0].start()], "does not take it back")
     expect_side([voters[1].start(), voters[0]], KEY, "/rehearsed")
     expect_nobody_follows(voters)
+
+
+@check("recovered-copy-has-a-real-machine", timeout=300, slow=True)
+def rehearsal(ctx):
+    rehearse(ctx, keeps_url=False)
+
+
+@check("recovered-clone-has-a-real-machine", timeout=300, slow=True)
+def rehearsal_on_a_clone(ctx):
+    """The copy still advertises the peer URL of its original."""
+    rehearse(ctx, keeps_url=True)
 
 
 @check("recovered-and-old-cluster-admit-nobody", timeout=400, needs=[BRIDGE], slow=True)

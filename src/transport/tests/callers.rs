@@ -249,20 +249,25 @@ async fn peers_answer_with_reports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_signed_proofs_from_listed_or_configured_addresses_count() {
-    use crate::proto::peer::{Recovery, RecoveryProof, UNLISTED};
+    use crate::proto::peer::{Recoveries, Recovery, RecoveryProof, UNLISTED};
+    use crate::proto::state;
     let c = Member::start(0xc).await;
     let (own, unsigned) = (vec![Recovery::default()], vec![RecoveryProof::default()]);
     let mut recoveries = Recoveries { own, disputed: vec![], proofs: unsigned };
     // It passes on a proof of member d, and signs one of its own.
     recovery_proofs::sign(&mut recoveries, &MemberKey::random(), 0xd, &[]);
-    *lock(&c.recorder.recoveries) = Some(recoveries);
-    for (id, source, expected) in [
-        (0xc, "list", vec![(0xc, 2)]),
-        (0xb, "list", vec![(UNLISTED, 1)]),
-        (0xb, "settings", vec![(UNLISTED, 1)]),
-        (0xc, "hint", vec![(0xc, 0)]),
-        (0xb, "hint", vec![]),
+    lock(&c.recorder.report).recoveries = Some(recoveries);
+    for (own_url, id, source, expected) in [
+        (c.url(), 0xc, "list", vec![(0xc, 2)]),
+        // A clone advertises a URL that its own member list no longer has.
+        ("http://moved:7001".to_owned(), 0xc, "list", vec![(0xc, 1)]),
+        (c.url(), 0xb, "list", vec![(UNLISTED, 1)]),
+        (c.url(), 0xb, "settings", vec![(UNLISTED, 1)]),
+        (c.url(), 0xc, "hint", vec![(0xc, 0)]),
+        (c.url(), 0xb, "hint", vec![]),
     ] {
+        let members = vec![state::Member { id: 0xc, peer_urls: vec![own_url], ..Default::default() }];
+        lock(&c.recorder.report).membership = Some(state::Membership { members, ..Default::default() });
         let config = TransportConfig { configured_urls: vec![c.url().parse().unwrap()], ..long_timeouts() };
         let a = Member::start_with(CLUSTER, 0xa, &free_address(), config).await;
         lock(&a.recorder.incarnations).insert(id, c.identity().key.fingerprint());

@@ -24,8 +24,8 @@ use super::*;
 use crate::proto::command::Batch;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{
-    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, Recoveries, Reserve,
-    SnapshotChunk, SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
+    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, Reserve, SnapshotChunk,
+    SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
 };
 use crate::proto::state::{Node, Page, Record, record::Body};
 use crate::wait::{HANG, eventually, wait_for};
@@ -101,7 +101,7 @@ struct Recorder {
     incarnations: Mutex<HashMap<u64, u64>>,
     /// How often another host has asked for a report.
     reports: AtomicUsize,
-    recoveries: Mutex<Option<Recoveries>>,
+    report: Mutex<Report>,
 }
 
 impl Recorder {
@@ -148,11 +148,7 @@ impl Inbox for Recorder {
     fn report(&self) -> oneshot::Receiver<Report> {
         self.reports.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
-        let _ = sender.send(Report {
-            participates: true,
-            recoveries: lock(&self.recoveries).clone(),
-            ..Report::default()
-        });
+        let _ = sender.send(Report { participates: true, ..lock(&self.report).clone() });
         receiver
     }
 }
@@ -196,8 +192,8 @@ impl Member {
         let address = socket.local_addr().unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let (sender, events) = unbounded_channel();
-        let (rejected, incarnations, reports, recoveries) = Default::default();
-        let recorder = Arc::new(Recorder { events: sender, rejected, incarnations, reports, recoveries });
+        let (rejected, incarnations, reports, report) = Default::default();
+        let recorder = Arc::new(Recorder { events: sender, rejected, incarnations, reports, report });
         let extra = Router::new().route("/version", get(|| async { "2" }));
         let identity = PeerIdentity {
             peer_urls: vec![format!("{scheme}://{address}")],
