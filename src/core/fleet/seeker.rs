@@ -26,8 +26,8 @@ const FOUNDING_TIMEOUTS: u32 = 3;
 const FOUNDING_TIMEOUTS_MAX: u32 = 12;
 
 /// When all machines of a list are empty, they wait this long for the call of a leader. That leader may still wait
-/// for a connection which it has begun while they were off.
-const CALL_WAIT: Duration = Duration::from_secs(3);
+/// 3 s for a connection which it has begun while they were off. It then pauses, and needs a few round trips.
+const CALL_WAIT: Duration = Duration::from_secs(4);
 
 const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
     certificate for members, or run `quorate healing --newcomers open` as root";
