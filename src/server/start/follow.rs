@@ -117,5 +117,6 @@ pub(crate) fn way_back(data_dir: &Path) -> String {
             quoted(aside)
         )
     };
-    storage::before_recoveries(data_dir).first().map(describe).unwrap_or_default()
+    let asides = storage::before_recoveries(data_dir);
+    asides.iter().find(|aside| storage::has_member(aside)).map(describe).unwrap_or_default()
 }
