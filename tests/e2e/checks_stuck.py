@@ -1,5 +1,6 @@
 """Members whose core thread hangs or whose log is blocked, and the settings of the daemon's process."""
 
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -261,3 +262,32 @@ def process_settings(ctx):
     ctx.wait_healthy([member])
     expect("THP_enabled:\t0" in pathlib.Path(f"/proc/{member.process.pid}/status").read_text(), "huge pages are on")
     eventually(lambda: len(thread_states(member.process.pid, "clients")) >= 20, 30, "20 workers")
+
+
+@check("process-on-a-large-host", timeout=240)
+def on_a_large_host(ctx):
+    """200 connections write and read 3 MB of keys, with 64 cores and a kernel that prefers huge pages."""
+    library = ctx.dir / "large_host.so"
+    built = ctx.run("cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("large_host.c"), timeout=60)
+    expect_equal(built.returncode, 0, f"building {library.name}: {built.stderr}")
+    member = ctx.old_style("large", env={"LD_PRELOAD": str(library)}).start()
+    ctx.wait_healthy([member])
+
+    def write_and_read(client):
+        with contextlib.closing(connect(member, TIMEOUT)) as connection:
+            for number in range(60):
+                path = f"/v2/keys/{client}/{number % 15}"
+                for method, query in (("PUT", "?value=" + "v" * 1000), ("GET", "")):
+                    connection.request(method, path + query)
+                    response = connection.getresponse()
+                    expect(response.read() and response.status in (200, 201), f"{method} {path}: status {response.status}")
+
+    with concurrent.futures.ThreadPoolExecutor(200) as clients:
+        list(clients.map(write_and_read, range(200)))
+    status = pathlib.Path(f"/proc/{member.process.pid}/status").read_text()
+    peak = int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) >> 10
+    workers = len(thread_states(member.process.pid, "clients"))
+    ctx.note(f"the peak was {peak} MiB, with {workers} threads for clients")
+    expect(peak <= 120, f"the peak was {peak} MiB")
+    # tokio's threads for blocking work have the same name.
+    expect(workers < 32, f"there are {workers} threads for clients")
