@@ -305,9 +305,7 @@ async fn preview(
         say(&format!("{} left out, because they are hidden (see --hidden)", found.hidden))?;
     }
     if may_harm_owners {
-        warn(
-            "a member of 0.2.0 does not say which keys have a live lease or TTL. Such keys are changed too",
-        );
+        warn("a member of 0.2.0 does not say which keys have a live lease or TTL. Such keys are changed too");
     }
     if found.may_lack_expiries {
         warn(
