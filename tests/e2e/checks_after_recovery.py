@@ -28,7 +28,7 @@ from checks_recover import (
 )
 from cluster import request
 from driver import Loop, expect_alive
-from fleet import NEVER, Fleet, SecretFleet, healing, names, probe, secret_file, wait_for, wait_for_log, wipe
+from fleet import NEVER, Fleet, SecretFleet, answering_name, healing, names, secret_file, wait_for, wait_for_log, wipe
 from hosts import Hosts
 from manual import blocks
 from operating import PATIENCE, endpoints, quorate
@@ -77,11 +77,12 @@ def replaced(ctx):
         fleet.switch_off(machine, kills=False)
         fleet.wait_for_voters()
     ctx.wait_healthy([fleet.switch_on(wipe(other))], PATIENCE)
-    # The proof is on its disk.
+    # It can be healthy a moment before its first survey has brought the proof.
+    wait_for((other.data / "member/notes/recoveries").exists, "the proof is on its disk")
     other.kill()
     cut_off(fleet, [other, *lost])
     other.start()
-    wait_for(lambda: probe(other, "/v2/stats/self")[0] == 200, f"{other.name} runs")
+    wait_for(lambda: answering_name(other), f"{other.name} runs")
     for machine in lost:
         fleet.switch_on(machine)
     wait_for(lambda: len(moved_aside(lost)) == len(lost), "the lost voters follow")
@@ -317,6 +318,8 @@ def split(ctx):
     for _ in range(15):
         expect_equal(request("GET", health).status, 200, "the health of the forwarder")
         time.sleep(1)
-    joined = [machine.name for machine in newcomers if probe(machine, "/v2/stats/self")[0] == 200]
+    joined = [machine.name for machine in newcomers if answering_name(machine)]
     expect_equal(joined, [], "the machines that have joined")
+    # The cluster is full, so the machines serve only when a standby has the vote of the emptied member.
+    quorate(ctx, "healing", *endpoints(old[:1]), "--vote-delay", "5s")
     expect_keys([wipe(alone).start(), *newcomers], ["/old"])
