@@ -207,8 +207,11 @@ def overload(ctx, name):
     fleet.wait_for_a_third_of_the_ttl()
     disk.delay("sync", 2000)
     fleet.renew(ctx, streams=10)
-    time.sleep(2)
-    delay = metric(member.url, "quorate_keep_alive_delay_seconds") or 0
+    # The delay grows only from the end of the first slow sync on, however fast the keep-alives were sent.
+    for _ in range(32):
+        time.sleep(0.25)
+        if (delay := metric(member.url, "quorate_keep_alive_delay_seconds") or 0) > 1.25:
+            break
     expect_unless_busy(delay > 1.25, f"the keep-alives have a delay of {delay} s")
     grant = gateway.attempt(member, "lease/grant", {"TTL": 600}, timeout=60)
     expect_unless_busy("too many requests" in grant.text, f"the answer to a grant is {grant.text}")
