@@ -80,7 +80,8 @@ pub(crate) fn force_new_cluster(
     let own = member.identity.member_id;
     let mut state = member.recovered.state.clone();
     state.replay(&member.recovered.entries).map_err(StartError::Damaged)?;
-    let is_alone = state.members.keys().eq([&own]) && state.membership.voters == [own];
+    // The removal of the other voter may not be committed yet.
+    let is_alone = state.members.keys().eq([&own]) && member.recovered.state.membership.voters == [own];
     if order == Order::Flag && !is_alone && had_flag(&config.data_dir()) {
         tracing::warn!(
             "-force-new-cluster: the last start had this flag too, so it removes no member. Remove the flag. If the \

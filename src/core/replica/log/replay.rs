@@ -5,13 +5,12 @@
 //! the commit index.
 
 use super::memory::size;
-use crate::proto::command::{Change, ChangeKind};
 use crate::replica::config::Recovered;
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
-use crate::replica::state::conf_change::{change_type, changes_members, decode_change};
-use raft::eraftpb::{ConfChangeType, ConfState, Entry, HardState};
+use crate::replica::state::conf_change::changes_members;
+use raft::eraftpb::{Entry, HardState};
 use std::collections::VecDeque;
 
 /// Builds the state from which the core starts.
@@ -65,26 +64,11 @@ impl Replay {
         if !changes_members(entry) {
             return self.state.apply(entry).map(drop);
         }
-        let (_, batch, number, change) = decode_change(entry)?;
         let mut state = self.state.clone();
-        if let Some(Ok(_)) = state.apply_change_once(entry.index, &batch, number, &change) {
-            if change.kind() == ChangeKind::Remove && change.member == self.id {
-                return Ok(());
-            }
-            reconfigure(&mut state.membership, &change);
+        state.replay_change(entry)?;
+        if state.removed.contains(&self.id) == self.state.removed.contains(&self.id) {
+            self.state = state;
         }
-        state.applied = LogPosition::of(entry);
-        self.state = state;
         Ok(())
-    }
-}
-
-/// Changes the configuration as `raft` does. Each entry concerns one member, so it is never joint.
-fn reconfigure(membership: &mut ConfState, change: &Change) {
-    let ConfState { voters, learners, .. } = membership;
-    for (ids, added_by) in [(voters, ConfChangeType::AddNode), (learners, ConfChangeType::AddLearnerNode)] {
-        ids.retain(|id| *id != change.member);
-        ids.extend((change_type(change) == Some(added_by)).then_some(change.member));
-        ids.sort_unstable();
     }
 }

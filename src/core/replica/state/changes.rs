@@ -9,7 +9,7 @@ use crate::proto::command::{Batch, Change, ChangeKind, Refusal, RefusalReason};
 use crate::proto::state::StandbyKind;
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
-use crate::replica::state::conf_change::{configuration, decode_change};
+use crate::replica::state::conf_change::{configuration, decode_change, reconfigure};
 use crate::replica::state::healing::{HEALING_VERSION, Healing, PLACES_VERSION, intended_voters};
 use crate::replica::state::members::{ChangeError, MEMBERS_MAX, MemberInfo};
 use crate::replica::state::version::CommandVersions;
@@ -187,7 +187,6 @@ impl State {
 
 impl State {
     /// Applies log entries without `raft`, for a member that must continue without the others.
-    /// Raft's configuration does not change.
     ///
     /// # Errors
     /// A newer program wrote the state or an entry, or an entry is invalid.
@@ -201,11 +200,20 @@ impl State {
             if entry.get_entry_type() == EntryType::EntryNormal {
                 self.apply(entry)?;
             } else {
-                let (_, batch, number, change) = decode_change(entry)?;
-                let _ = self.apply_change_once(entry.index, &batch, number, &change);
-                self.applied = LogPosition::of(entry);
+                self.replay_change(entry)?;
             }
         }
+        Ok(())
+    }
+
+    /// Applies a configuration change without `raft`. The configuration must follow, because it decides whether
+    /// the next change is allowed.
+    pub(crate) fn replay_change(&mut self, entry: &Entry) -> Result<(), FatalError> {
+        let (_, batch, number, change) = decode_change(entry)?;
+        if let Some(Ok(_)) = self.apply_change_once(entry.index, &batch, number, &change) {
+            reconfigure(&mut self.membership, &change);
+        }
+        self.applied = LogPosition::of(entry);
         Ok(())
     }
 

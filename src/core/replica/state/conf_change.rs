@@ -8,7 +8,7 @@ use crate::proto::command::{Batch, Change, ChangeKind, Description, Entry as Com
 use crate::replica::fatal::FatalError;
 use crate::replica::state::members::MemberChange;
 use prost::Message as _;
-use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType};
 
 pub(crate) fn encode(change: MemberChange) -> Change {
     let of = |kind: ChangeKind, member| Change { kind: kind.into(), member, ..Change::default() };
@@ -38,7 +38,7 @@ pub(crate) fn encode(change: MemberChange) -> Change {
 }
 
 /// Returns what a request does to its member in raft's configuration, if anything.
-pub(crate) fn change_type(change: &Change) -> Option<ConfChangeType> {
+fn change_type(change: &Change) -> Option<ConfChangeType> {
     match change.kind() {
         ChangeKind::Add | ChangeKind::Join | ChangeKind::Demote => Some(ConfChangeType::AddLearnerNode),
         ChangeKind::Remove | ChangeKind::Drop => Some(ConfChangeType::RemoveNode),
@@ -60,6 +60,16 @@ pub(crate) fn configuration(change: &Change) -> Option<ConfChangeV2> {
     let mut configuration = ConfChangeV2::default();
     configuration.mut_changes().push(single);
     Some(configuration)
+}
+
+/// Changes the configuration as `raft` does. Each entry concerns one member, so it is never joint.
+pub(super) fn reconfigure(membership: &mut ConfState, change: &Change) {
+    let ConfState { voters, learners, .. } = membership;
+    for (ids, added_by) in [(voters, ConfChangeType::AddNode), (learners, ConfChangeType::AddLearnerNode)] {
+        ids.retain(|id| *id != change.member);
+        ids.extend((change_type(change) == Some(added_by)).then_some(change.member));
+        ids.sort_unstable();
+    }
 }
 
 /// Decodes an entry into the configuration change and the command entry in its context.

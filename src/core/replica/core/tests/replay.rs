@@ -39,6 +39,9 @@ fn committed_entries_are_applied_and_only_applied_ones_are_dropped() {
         let found = replay(5, &log, at.index, 0);
         assert_eq!(found.base, at);
         assert!(found.entries.iter().eq(log.iter().filter(|entry| entry.index > at.index)));
+        let mut alone = replay(5, &[], 0, 0).state;
+        alone.replay(&log[..log.partition_point(|entry| entry.index <= at.index)]).unwrap();
+        assert_eq!(records(alone), records(state.clone()), "a backup or a recovery at {at}");
         assert_eq!(records(found.state), records(state));
     }
     let removed = replay(2, &log, u64::MAX, 0);
