@@ -53,6 +53,8 @@ excuses! {
         [Faults 34, Restored 36, ShortMemory 32, Fleet 32];
     LostLiar: "A member stays suspended, because the liar was lost before it took its report back.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 5];
+    OnlyVoterDeceived: "A false report has suspended the only voter. It accepts no write until a standby answers again.",
+        [Fleet 1];
 
     // Why no quorum is left, see `world::lost_quorum`.
     QuorumLostInAccident: "An accident has left no quorum.",

@@ -355,6 +355,7 @@ impl World {
                 && !state.removed.contains(&member.id)
                 && !state.members.contains_key(&member.id)
                 && (!is_full || self.would_admit(member.id))
+                && !self.is_left_behind(member.id, allowed)
                 && !(allowed.has(Excuse::IdOfLostNewcomer) && gets_other_id(member.id))
         };
         self.living().find(is_waiting).map(|member| format!("machine {} has not joined", member.id))

@@ -3,7 +3,7 @@
 
 use super::World;
 use crate::excuses::Excuse;
-use quorate_core::replica::{Participation, Problem};
+use quorate_core::replica::{Participation, Problem, Replica};
 use std::collections::BTreeSet;
 
 /// The id of the faulty follower.
@@ -77,6 +77,11 @@ impl World {
         let has_cause = self.lies.explain(id, problem);
         assert!(has_cause || self.options.black_box, "member {id} is suspended without a cause: {problem:?}");
         self.excuse(Excuse::SuspendedByLie);
+    }
+
+    pub(super) fn is_suspended_by_lie(&self, id: u64) -> bool {
+        let participation = self.members[(id - 1) as usize].replica.as_ref().map(Replica::participation);
+        matches!(participation, Some(Participation::Suspended(problem)) if self.lies.explain(id, problem))
     }
 
     /// Whether a lie has suspended a member, and nobody is left who could end that. Only an operator can help.

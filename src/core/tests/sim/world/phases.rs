@@ -52,7 +52,14 @@ impl World {
                 self.members[at].down_until = u64::MAX;
             }
         }
-        let took = self.wait_for_write().unwrap_or_else(|problem| panic!("a healed majority {problem}"));
+        let took = match self.wait_for_write() {
+            Ok(took) => took,
+            // A larger majority must refute the lie itself.
+            Err(_) if count == 1 && core.iter().all(|id| self.is_suspended_by_lie(*id)) => {
+                return self.excuse(Excuse::OnlyVoterDeceived);
+            }
+            Err(problem) => panic!("a healed majority {problem}"),
+        };
         self.coverage.note_max("max ms until a healed majority accepted a write", took);
 
         // The phase counts only if the write has done without a living voter.
