@@ -151,7 +151,9 @@ pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
             "A caller reports an older cluster of this member, whose data directory may have been emptied or \
              restored from a copy"
         }
-        SplitSign::Founding => "A member with the same token or list belongs to another founding or recovery",
+        SplitSign::Founding => {
+            "A member with the same token or list comes from another bootstrap or recovery"
+        }
         SplitSign::Recovery => "A member was recovered, but its old cluster still has a quorum",
     };
     tracing::warn!(

@@ -245,7 +245,7 @@ impl Port<'_> {
                 ));
             }
             (Verified::Everybody, _) if files.trusted_ca.is_none() => {
-                "accepts certificates of all authorities of the system"
+                "accepts certificates of all CAs of the system"
             }
             (Verified::Servers, _) if self.restricts_callers() => {
                 "asks for no certificates, so revocation lists and allowed names have no effect on callers"

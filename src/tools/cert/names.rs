@@ -26,7 +26,7 @@ pub(super) fn name(text: &str) -> Result<String, String> {
         return Err(format!("{text:?} is not a name; use letters, digits, \"-\", \"_\" and \".\""));
     }
     if text == AUTHORITIES {
-        return Err(format!("{text:?} is the directory of the authorities; use another name"));
+        return Err(format!("{text:?} is the directory of the CAs; use another name"));
     }
     Ok(text.to_owned())
 }

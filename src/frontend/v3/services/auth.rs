@@ -254,7 +254,7 @@ pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Res
     .await?;
     if request.name == GUEST {
         tracing::warn!(
-            "clients without credentials have the rights of the role guest: use another name if they should not"
+            "clients without credentials have the permissions of the role guest: use another name if they should not"
         );
     }
     Ok(pb::AuthRoleAddResponse { header: call.current_header() })

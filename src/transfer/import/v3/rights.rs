@@ -110,7 +110,7 @@ pub(in crate::transfer::import) fn choose_users(
             .is_some_and(|guest| !guest.grants().is_empty())
         {
             warnings.push(format!(
-                "the role {GUEST} has lost its rights, which would also apply to the keys of {other}"
+                "the role {GUEST} has lost its permissions, which would also apply to the keys of {other}"
             ));
         }
         let reaches = |user: &str, access| keys.iter().any(|key| kept.allows(Some(user), access, key, false));
@@ -119,7 +119,7 @@ pub(in crate::transfer::import) fn choose_users(
         warnings.extend(list(&format!("users of {api} who can now access keys of {other}"), users));
     } else if kept.enabled && !keys.is_empty() {
         warnings.push(format!(
-            "authentication was only enabled for {api}; now clients of {other} need rights too"
+            "authentication was only enabled for {api}; now clients of {other} need permissions too"
         ));
     }
     Ok(kept)

@@ -11,7 +11,7 @@ fn each_unwise_setting_causes_one_warning() {
         ("-peer-auto-tls -listen-peer-urls http://127.0.0.1:1", "do not protect the peer port"),
         ("-peer-auto-tls", "authenticates nobody"),
         ("-auto-tls -cert-file c -key-file k", "-auto-tls has no effect"),
-        ("-cert-file c -key-file k -client-cert-auth", "all authorities of the system"),
+        ("-cert-file c -key-file k -client-cert-auth", "all CAs of the system"),
         ("-cert-file c -key-file k -client-crl-file l", "asks for no certificates"),
         ("-peer-cert-file c -peer-key-file k", "callers without a certificate"),
         ("-cipher-suites TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_RC4_128_SHA", "remove TLS_RSA_WITH_RC4_128_SHA"),
