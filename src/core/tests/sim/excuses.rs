@@ -77,6 +77,8 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
     SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
+    RivalUnknown: "Two members were recovered, and an old member knows only one. It waits until the other one is stopped.",
+        [Errors 1];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
         [Errors 1];
 
@@ -100,6 +102,8 @@ excuses! {
     LateNewcomer: "A vote moves after the cluster has converged, to a machine that has only then got a place.",
         [Fleet 1, Group 1];
     FirstSlowWrite: "All disks become slow, and one costs a vote before the leader has measured any of them.",
+        [Group 1];
+    ZoneAnnouncedLate: "Just after the bootstrap, a vote moves to a zone whose voter has not announced its zone yet.",
         [Group 1];
     ZoneFailedDuringTransfer: "A zone fails while it has two of four votes. It gets its power back.",
         [Group 2];

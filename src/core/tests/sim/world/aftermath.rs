@@ -159,21 +159,38 @@ impl World {
     }
 
     /// In a healed network, a member without a leader must have given way to a recovery, or have disputed it.
-    pub(super) fn check_followers(&self) {
+    pub(super) fn check_followers(&mut self) {
         let active = || {
             let running = self.members.iter().filter_map(|member| Some((member, member.replica.as_ref()?)));
             running.filter(|(_, replica)| !matches!(replica.participation(), Participation::Ended(_)))
         };
         let leaderless =
             active().filter(|(_, it)| it.has_lost_leader() || it.participation() != Participation::Full);
-        for ((member, _), (survivor, replica)) in
+        let mut is_excused = false;
+        for ((member, waiting), (survivor, replica)) in
             leaderless.flat_map(|one| active().map(move |other| (one, other)))
         {
             let has_returned = replica.state().members.contains_key(&member.id);
             let recovery = Self::later_recovery(member, survivor).filter(|_| !has_returned);
             let is_due =
                 recovery.is_some_and(|it| it.invites && !member.disk.recoveries.disputed.contains(&it.id));
-            assert!(!is_due, "member {} does not give way to member {}", member.id, survivor.id);
+            // The member cannot verify the recovery of this rival, so it sees an old member with a leader.
+            let is_unknown_rival = |(other, rival): (&Member, &Replica)| {
+                waiting.roster().get(other.id).is_some()
+                    && member.incarnation_of(other.id) == 0
+                    && rival.state().removed.contains(&survivor.id)
+                    && !rival.report().is_stranded
+            };
+            assert!(
+                !is_due || active().any(is_unknown_rival),
+                "member {} does not give way to member {}",
+                member.id,
+                survivor.id
+            );
+            is_excused |= is_due;
+        }
+        if is_excused {
+            self.excuse(Excuse::RivalUnknown);
         }
     }
 
