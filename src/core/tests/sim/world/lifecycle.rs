@@ -35,6 +35,8 @@ impl World {
             self.choose_program(at, &recovered);
         }
         let Some(recovered) = self.obey_order(at, recovered) else { return };
+        // A recovery applies the whole log, which may finish the upgrade. The older program then refuses to start.
+        self.members[at].upgraded |= recovered.state.command_version > 1;
         let mut versions = self.members[at].versions();
         if self.has_bug(Bug::FoundingsAlike) {
             versions.newest = FOUNDINGS_VERSION - 1;

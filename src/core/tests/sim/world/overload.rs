@@ -192,7 +192,11 @@ impl World {
             has_room |= !self.backlog_of(at).is_long;
         }
         assert!(self.backlog_of(at).waiting > 1_000, "the flood has no backlog");
-        assert!(has_room, "the member refuses new leases");
+        assert!(
+            has_room,
+            "the member refuses new leases, with {} µs for a unit of work",
+            self.options.work_micros
+        );
         self.expect_calm(fleet);
     }
 
