@@ -1,6 +1,7 @@
 //! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
 //! logs it.
 
+use crate::member::grant_gate::GrantGate;
 use crate::member::stall::Stall;
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
@@ -38,8 +39,8 @@ pub(crate) struct Alarms {
     pub split: AtomicBool,
     /// Clients should go to another member. Health checks name the cause instead.
     pub cut_off: watch::Sender<bool>,
-    /// Keep-alives have a long backlog, so new leases wait.
-    pub renewals_wait: watch::Sender<bool>,
+    /// Closed while keep-alives have a long backlog.
+    pub grants: GrantGate,
     /// Set when this member knows a leader for the first time since its start.
     pub found_leader: SetOnce<()>,
     /// What the last survey has shown about a missing quorum.
@@ -68,10 +69,6 @@ impl Alarms {
         } else if has_changed {
             tracing::info!("this member is no longer cut off");
         }
-    }
-
-    pub(crate) fn set_renewals_wait(&self, wait: bool) {
-        self.renewals_wait.send_if_modified(|known| std::mem::replace(known, wait) != wait);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (Alarm, bool)> {

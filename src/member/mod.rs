@@ -26,6 +26,7 @@ pub(crate) mod core;
 pub(crate) mod disk;
 mod end;
 mod error;
+mod grant_gate;
 pub(crate) mod handle;
 pub mod ids;
 pub(crate) mod long_work;

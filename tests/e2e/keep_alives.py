@@ -27,7 +27,7 @@ class Leases:
     def __init__(self, ctx, member, ids, ttl):
         grant_many(member, ids, ttl)
         self.member, self.ids, self.ttl, self.streams = member, ids, ttl, []
-        # The first keep-alive of a lease would skip the backlog.
+        # The first keep-alive of a lease would wait only briefly.
         self.renew(ctx, streams=1)
         self.expect_renewed()
         self.renewed, self.streams = time.monotonic(), []

@@ -84,7 +84,7 @@ pub use log::replay::Replay;
 pub(crate) use membership::healing::places::gives_way;
 pub use participation::recovery_watch::Successor;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
-pub use requests::BacklogStatus;
+pub use requests::{BacklogStatus, LATE_GRANTS_MAX};
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub use state::archived::{clocks_of, without_passwords};

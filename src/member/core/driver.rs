@@ -187,7 +187,7 @@ impl Driver {
         }
         self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
 
-        self.context.alarms.set_renewals_wait(self.replica.backlog(now).is_long);
+        self.context.alarms.grants.set_closed(self.replica.backlog(now).is_long);
         if self.replica.has_lost_leader() {
             self.waiters.fail_impatient_reads();
         }

@@ -168,13 +168,11 @@ impl Handle {
         }
     }
 
-    /// Waits until the keep-alives of the present leases have no long backlog.
+    /// Waits until the keep-alives of the present leases have no long backlog. A grant must keep the result
+    /// until its answer.
     #[cfg(feature = "v3")]
-    pub(crate) async fn room_for_leases(&self) {
-        if let Ok(running) = self.running() {
-            // This handle keeps the sender, so there is no error.
-            _ = running.alarms.renewals_wait.subscribe().wait_for(|wait| !wait).await;
-        }
+    pub(crate) async fn room_for_leases(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
+        self.running().ok()?.alarms.grants.pass().await
     }
 
     /// Whether this member has known a leader since its start.

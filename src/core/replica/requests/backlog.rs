@@ -12,8 +12,9 @@
 //! Only the leader can keep a lease alive while its keep-alive waits. So a keep-alive passes the limit before
 //! its lease is in danger.
 //!
-//! The first keep-alive of a lease does not wait. etcd's Go client and jetcd give up if it has no answer after
-//! 5 s, whatever the TTL is. A member refuses grants during a long backlog, which limits these keep-alives.
+//! etcd's Go client and jetcd give up if the first keep-alive of a lease has no answer after 5 s, whatever the
+//! TTL is. So its turn is at once, and it passes the limit soon. It cannot skip the backlog: a stream of new
+//! leases would then fill the log. A member refuses grants during a long backlog, so few must pass the limit.
 
 use crate::proto::command::request::Body;
 use crate::replica::effects::Token;
@@ -25,6 +26,9 @@ use std::time::Duration;
 
 /// A keep-alive passes the limit this many election timeouts before its lease ends.
 const MARGIN_TIMEOUTS: u32 = 2;
+
+/// The first keep-alive of a lease passes the limit after this time.
+const FIRST_WAIT: Duration = Duration::from_secs(2);
 
 /// A member remembers at least this many grants, and at most twice as many. That takes about 2 MiB.
 const GRANTS_KEPT: usize = 1 << 15;
@@ -86,13 +90,14 @@ impl Backlog {
         time: ClusterTime,
         now: Duration,
     ) {
-        let lease = lease.filter(|lease| !self.take_first(lease));
+        let is_first = lease.as_ref().is_some_and(|lease| self.take_first(lease));
         let (left, ttl) = lease.map_or_else(Default::default, |lease| {
             let left = Duration::from_millis(lease.deadline.0.saturating_sub(time.0));
             (left, Duration::from_secs(lease.ttl.unsigned_abs()))
         });
         let turn = (now + left).saturating_sub(ttl / 3 * 2);
         let due = turn.max(now + left.saturating_sub(self.margin));
+        let (turn, due) = if is_first { (turn.min(now), due.min(now + FIRST_WAIT)) } else { (turn, due) };
         let place = (turn, self.next_number);
         self.next_number += 1;
         self.waiting.insert(place, Box::new(Waiting { arrived: now, due, token, body }));
@@ -193,17 +198,18 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_keep_alive_of_a_lease_skips_the_backlog() {
+    fn only_the_first_keep_alive_of_a_lease_has_its_turn_at_once() {
         let mut backlog = Backlog::new(ms(1000));
         let lease = |id, deadline| Lease { id, ttl: 60, deadline: ClusterTime(deadline), restarts: 0 };
-        backlog.on_granted(lease(1, 60_000));
-        backlog.on_granted(lease(2, 60_000));
+        (1..=3).for_each(|id| backlog.on_granted(lease(id, 60_000)));
         let (new, renewed_elsewhere) = (lease(1, 60_000), lease(2, 60_500));
-        for (token, lease) in [(1, renewed_elsewhere), (2, new), (3, new)] {
+        for (token, lease) in [(1, renewed_elsewhere), (2, new), (3, new), (4, lease(3, 60_000))] {
             let body = Body::WriteV3(WriteV3::default());
             backlog.push(Token(token), body, Some(lease), ClusterTime(1000), ms(0));
         }
-        assert_eq!(take(&mut backlog, 0, ms(0)), [2]);
+        assert_eq!(backlog.delay(ms(300)), ms(300));
+        assert_eq!(take(&mut backlog, 1, ms(1999)), [2]);
+        assert_eq!(take(&mut backlog, 0, ms(2000)), [4]);
     }
 
     #[test]

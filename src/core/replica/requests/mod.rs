@@ -38,6 +38,10 @@ use std::time::Duration;
 /// Size at which a forwarded batch ends, in bytes. The leader replicates one while the next one travels.
 pub(crate) const FORWARDED_BYTES: usize = 64 << 10;
 
+/// Of the grants that have waited for a long backlog, at most this many may run. If all of them started at
+/// once, they and their first keep-alives would delay other writes by seconds.
+pub const LATE_GRANTS_MAX: usize = load::RUNNING_MIN;
+
 /// The keep-alives that wait because the cluster is overloaded.
 #[derive(Clone, Copy, Debug)]
 pub struct BacklogStatus {

@@ -21,7 +21,7 @@ pub(crate) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<
         return Err(error::etcd(Code::OutOfRange, "too large lease TTL"));
     }
     let room = timeout(call.app.config.request_timeout, call.app.member.room_for_leases());
-    room.await.map_err(|_| error::too_many_requests())?;
+    let _permit = room.await.map_err(|_| error::too_many_requests())?;
     let ttl = request.ttl.max(ttl_min(call.app.config.election_timeout));
     let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
     let applied = call.write(Command::Grant { id, ttl }, &may_use_leases).await?;
