@@ -113,6 +113,8 @@ excuses! {
         [Sick 15];
     LastingBacklog: "Near their limit, the members carry the load again, but keep-alives still wait after a minute.",
         [Overload 17];
+    BusyMember: "Leases take all the time of a member. A write takes two seconds, or the leader hands over.",
+        [Overload 17];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
     LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",

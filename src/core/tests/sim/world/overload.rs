@@ -7,7 +7,7 @@ use super::World;
 use super::sickness::write_v3;
 use crate::excuses::Excuse;
 use quorate_core::proto::peer::signal::Kind;
-use quorate_core::replica::{BacklogStatus, Effect, Input, Token, pause_after_renewal};
+use quorate_core::replica::{BacklogStatus, Effect, Input, LATE_GRANTS_MAX, Token, pause_after_renewal};
 use quorate_core::store::v3::Command;
 use rand::RngExt as _;
 use std::collections::HashMap;
@@ -24,6 +24,12 @@ const FLOOD_TTL_MS: u64 = 30_000;
 
 /// etcd's client for Go repeats an unanswered keep-alive after this time.
 const REPEAT_MS: u64 = 500;
+
+/// It gives up if the first keep-alive of a lease has no answer after this time.
+const FIRST_TIMEOUT_MS: u64 = 5_000;
+
+/// A grant fails if the backlog is long for this time.
+const REQUEST_TIMEOUT_MS: u64 = 7_000;
 
 const STEP_MS: u64 = 50;
 const RECOVERY_MS: u64 = 60_000;
@@ -78,6 +84,10 @@ struct Service {
     next_at: u64,
     /// `None` until the lease is granted.
     answered_at: Option<u64>,
+    /// The first answer is that of the grant.
+    answers: u64,
+    /// Whether its unanswered grant has waited for the backlog.
+    has_waited: bool,
     running_since: Option<u64>,
     has_next: bool,
     pauses_until: u64,
@@ -90,6 +100,8 @@ struct Fleet {
     running: HashMap<Token, usize>,
     /// The longest time that a service of the fleet has waited from one answer to the next.
     longest_gap_ms: u64,
+    /// The longest time that the first keep-alive of a flooding client has taken.
+    longest_first_ms: u64,
 }
 
 impl World {
@@ -134,14 +146,19 @@ impl World {
             self.serve(&mut fleet, 4_000);
         }
         if !self.expect_recovery(&mut fleet) {
-            assert!(micros >= NO_ROOM_MICROS, "the overload has not ended");
-            self.excuse(Excuse::LastingBacklog);
+            self.excuse_backlog("the overload has not ended");
         } else if seed.is_multiple_of(3) {
             self.flood(&mut fleet);
         } else {
             self.hang_under_load(&mut fleet);
         }
         self.options.work_micros = 0;
+    }
+
+    fn excuse_backlog(&mut self, problem: &str) {
+        let micros = self.options.work_micros;
+        assert!(micros >= NO_ROOM_MICROS, "{problem}, with {micros} µs for a unit of work");
+        self.excuse(Excuse::LastingBacklog);
     }
 
     /// Returns whether the backlog has ended too.
@@ -170,13 +187,36 @@ impl World {
 
     /// Writes succeed within a second, and the leader stays.
     fn expect_calm(&mut self, fleet: &mut Fleet) {
-        let term = self.status_of(0).term;
+        let terms = self.terms();
+        self.expect_quick_writes(fleet);
+        self.expect_same_leader(terms);
+    }
+
+    /// The present term, and the number of hand-overs so far.
+    fn terms(&self) -> (u64, u64) {
+        (self.status_of(0).term, self.coverage.count("hand-overs"))
+    }
+
+    fn expect_same_leader(&mut self, (term_before, hand_overs_before): (u64, u64)) {
+        let (term, hand_overs) = self.terms();
+        if term != term_before {
+            assert!(term - term_before <= hand_overs - hand_overs_before, "there was an election");
+            self.excuse(Excuse::BusyMember);
+        }
+    }
+
+    /// They take a second, or two while a flood gets its leases.
+    fn expect_quick_writes(&mut self, fleet: &mut Fleet) {
         for at in 0..self.members.len() {
             let token = self.write_sized(at, 100, None);
             self.serve(fleet, 1_000);
+            let is_new = |service: &Service| service.answers < 2 && service.habit == Habit::Floods;
+            if !self.patients.answers.contains_key(&token) && fleet.services.iter().any(is_new) {
+                self.excuse(Excuse::BusyMember);
+                self.serve(fleet, 1_000);
+            }
             assert_eq!(self.patients.answers.remove(&token), Some(true), "a write at member {}", at + 1);
         }
-        assert_eq!(self.status_of(0).term, term, "there was an election");
     }
 
     /// The flooding client gets only what the others leave.
@@ -185,19 +225,25 @@ impl World {
         for number in 0..FLOODERS {
             fleet.add(at, Habit::Floods, FLOOD_TTL_MS, self.now + number);
         }
-        self.serve(fleet, FLOODERS);
-        let mut has_room = false;
-        for _ in 0..3_000 / STEP_MS {
-            self.serve(fleet, STEP_MS);
-            has_room |= !self.backlog_of(at).is_long;
+        let (begun, terms, mut most_waiting) = (self.now, self.terms(), 0);
+        while !fleet.has_all_leases() && self.now < begun + RECOVERY_MS {
+            self.expect_quick_writes(fleet);
+            most_waiting = most_waiting.max(self.backlog_of(at).waiting);
         }
-        assert!(self.backlog_of(at).waiting > 1_000, "the flood has no backlog");
-        assert!(
-            has_room,
-            "the member refuses new leases, with {} µs for a unit of work",
-            self.options.work_micros
-        );
-        self.expect_calm(fleet);
+        assert!(most_waiting > 1_000, "the flood has no backlog");
+        assert!(fleet.longest_first_ms < FIRST_TIMEOUT_MS, "a first keep-alive took too long");
+        self.coverage.note_max("max ms until a flood had its leases", self.now - begun);
+        self.coverage.note_max("max ms for a first keep-alive", fleet.longest_first_ms);
+
+        let has_room = (0..REQUEST_TIMEOUT_MS / STEP_MS).any(|_| {
+            self.serve(fleet, STEP_MS);
+            !self.backlog_of(at).is_long
+        });
+        if !has_room || !fleet.has_all_leases() {
+            self.excuse_backlog("the member refuses new leases");
+        }
+        self.expect_quick_writes(fleet);
+        self.expect_same_leader(terms);
     }
 
     /// The members have time for a second renewal of each lease. No client may give up.
@@ -223,7 +269,18 @@ impl World {
         let end = self.now + ms;
         while self.now < end {
             self.patients.answers.retain(|token, succeeded| !fleet.on_answer(*token, *succeeded, self.now));
+            // As in `GrantGate`, grants wait during a long backlog, and then few run at once.
+            let is_late_grant = |service: &&Service| service.has_waited && service.running_since.is_some();
+            let mut late_grants = fleet.services.iter().filter(is_late_grant).count();
+            let is_long: Vec<bool> = (0..self.members.len()).map(|at| self.backlog_of(at).is_long).collect();
             for (number, service) in fleet.services.iter_mut().enumerate() {
+                if service.answers == 0 && service.next_at <= self.now && service.running_since.is_none() {
+                    service.has_waited |= is_long[service.at];
+                    if service.has_waited && (is_long[service.at] || late_grants >= LATE_GRANTS_MAX) {
+                        continue;
+                    }
+                    late_grants += usize::from(service.has_waited);
+                }
                 if let Some(command) =
                     service.next_command(FIRST_LEASE + (number as u64).cast_signed(), self.now)
                 {
@@ -237,17 +294,24 @@ impl World {
 
 impl Fleet {
     fn add(&mut self, at: usize, habit: Habit, ttl_ms: u64, next_at: u64) {
-        let (answered_at, running_since, has_next, pauses_until) = Default::default();
+        let (answered_at, answers, has_waited, running_since, has_next, pauses_until) = Default::default();
         self.services.push(Service {
             at,
             habit,
             ttl_ms,
             next_at,
             answered_at,
+            answers,
+            has_waited,
             running_since,
             has_next,
             pauses_until,
         });
+    }
+
+    /// Whether each lease was granted and renewed.
+    fn has_all_leases(&self) -> bool {
+        self.services.iter().all(|service| service.answers >= 2)
     }
 
     /// Returns whether a service has waited for this answer.
@@ -264,6 +328,10 @@ impl Fleet {
         if succeeded {
             let last = service.answered_at.replace(now).unwrap_or(now);
             self.longest_gap_ms = self.longest_gap_ms.max(now - last);
+            (service.answers, service.has_waited) = (service.answers + 1, false);
+            if service.habit == Habit::Floods && service.answers == 2 {
+                self.longest_first_ms = self.longest_first_ms.max(now - last);
+            }
             if service.habit == Habit::Repeats {
                 service.next_at = now + service.ttl_ms / 3;
             }
