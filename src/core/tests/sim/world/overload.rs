@@ -25,7 +25,7 @@ const FLOOD_TTL_MS: u64 = 30_000;
 /// etcd's client for Go repeats an unanswered keep-alive after this time.
 const REPEAT_MS: u64 = 500;
 
-/// It gives up if the first keep-alive of a lease has no answer after this time.
+/// The same client gives up if the first keep-alive of a lease has no answer after this time.
 const FIRST_TIMEOUT_MS: u64 = 5_000;
 
 /// A grant fails if the backlog is long for this time.
@@ -84,7 +84,7 @@ struct Service {
     next_at: u64,
     /// `None` until the lease is granted.
     answered_at: Option<u64>,
-    /// The first answer is that of the grant.
+    /// Number of successful requests: first the grant, then the keep-alives.
     answers: u64,
     /// Whether its unanswered grant has waited for the backlog.
     has_waited: bool,
@@ -205,7 +205,7 @@ impl World {
         }
     }
 
-    /// They take a second, or two while a flood gets its leases.
+    /// Each member must answer a write within a second, or two while a flooding client gets its leases.
     fn expect_quick_writes(&mut self, fleet: &mut Fleet) {
         for at in 0..self.members.len() {
             let token = self.write_sized(at, 100, None);
