@@ -7,6 +7,7 @@ use super::error::Error;
 use super::local::{Local, supervisor_task, until_stopped};
 use crate::member::{ServerError, StopCause};
 use futures_util::FutureExt as _;
+use std::panic::AssertUnwindSafe;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -14,7 +15,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 #[derive(Debug)]
 pub(super) struct Keeper {
     guard: DropGuard,
-    ended: oneshot::Receiver<Result<(), Error>>,
+    /// The public handles are unwind safe. A panic cannot leave this half changed, because only `release` uses it.
+    ended: AssertUnwindSafe<oneshot::Receiver<Result<(), Error>>>,
 }
 
 /// Tells the task when to end.
@@ -61,7 +63,7 @@ impl Keeper {
         let work = work.map(|result| _ = end.send(result));
         tokio::spawn(supervisor_task(member.as_ref(), "keeper", Box::pin(work)));
 
-        let keeper = Self { guard: dropped.drop_guard(), ended };
+        let keeper = Self { guard: dropped.drop_guard(), ended: AssertUnwindSafe(ended) };
         match acquired.await {
             Ok(acquired) => Ok((keeper, acquired)),
             Err(_) => Err(keeper.release().await.err().unwrap_or_else(shutting_down)),

@@ -31,3 +31,9 @@ fn transient_errors() {
 const _: fn(&RecoveryPlan) -> &[String] = RecoveryPlan::missing;
 const _: fn(StartError) -> RecoverError = RecoverError::Start;
 const _: StopCause = StopCause::Superseded;
+
+/// Programs use the guards inside `catch_unwind`.
+const _: fn() = || {
+    fn survives_panics<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    survives_panics::<(quorate::KeepAlive, quorate::Leadership, quorate::v3::Lock)>();
+};
