@@ -3,7 +3,7 @@
 use crate::auth::{Auth, Tokens};
 use crate::replica::{Healing, Migration, RaisedAlarm, TenantLimits};
 use crate::store::{ClusterTime, Event, Key, Store};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -97,8 +97,6 @@ pub struct Summary {
     pub skipped: (i64, i64),
     /// The members as the state has them, with their incarnations.
     pub member_infos: Arc<BTreeMap<u64, crate::replica::MemberInfo>>,
-    /// The ids of the removed members.
-    pub removed: Arc<BTreeSet<u64>>,
 }
 
 impl Summary {
@@ -134,7 +132,6 @@ impl Summary {
             supported_version: 1,
             newest_version: 1,
             member_infos: Arc::default(),
-            removed: Arc::default(),
             is_founding: false,
             healing: None,
             skipped: (0, 0),

@@ -196,7 +196,7 @@ impl Shared {
         driver: mpsc::Sender<DriverInput>,
     ) -> Self {
         let published = Published::new(view_of(state), driver.clone());
-        published.set_lineage(state);
+        published.set_past(state);
         Self {
             requests: Arc::new(RequestQueue::new(driver.clone())),
             driver,

@@ -13,16 +13,25 @@ use crate::auth::Auth;
 use crate::member::{BackendError, Summary, View};
 use crate::replica::{Founding, Lineage, LogPosition, State};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::oneshot;
 
+/// What the door of a fleet needs besides the [`Summary`]. Programs may build a summary from its fields, so it
+/// cannot get further ones.
+#[derive(Default)]
+struct Past {
+    foundings: Arc<Vec<Founding>>,
+    applied: LogPosition,
+    removed: Arc<BTreeSet<u64>>,
+}
+
 pub(crate) struct Published {
     summary: ArcSwap<Summary>,
-    /// The foundings and the applied position, which are never older than the summary. Programs may build a
-    /// [`Summary`] from its fields, so it cannot get further ones.
-    lineage: Mutex<(Arc<Vec<Founding>>, LogPosition)>,
+    /// Never older than the summary.
+    past: Mutex<Past>,
     /// `None` if the driver has withdrawn it for a batch.
     view: ArcSwapOption<View>,
     /// Whether there was a reader since the last call of [`Self::take_was_read`].
@@ -34,7 +43,7 @@ impl Published {
     pub(crate) fn new(view: View, driver: mpsc::Sender<DriverInput>) -> Arc<Self> {
         Arc::new(Self {
             summary: ArcSwap::new(Arc::clone(&view.summary)),
-            lineage: Mutex::default(),
+            past: Mutex::default(),
             view: ArcSwapOption::from_pointee(view),
             was_read: AtomicBool::new(false),
             driver,
@@ -45,9 +54,17 @@ impl Published {
         self.summary.load_full()
     }
 
+    fn past(&self) -> MutexGuard<'_, Past> {
+        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn lineage(&self) -> Lineage {
-        let (foundings, applied) = self.lineage.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Lineage::new(&foundings, applied)
+        let past = self.past();
+        Lineage::new(&past.foundings, past.applied)
+    }
+
+    pub(crate) fn removed_members(&self) -> Arc<BTreeSet<u64>> {
+        Arc::clone(&self.past().removed)
     }
 
     /// Returns the users and roles if this revision is not the published one.
@@ -126,10 +143,13 @@ impl Published {
         self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
     }
 
-    /// For the driver: publishes the lineage of a state, before the state itself.
-    pub(crate) fn set_lineage(&self, state: &State) {
-        *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) =
-            (Arc::clone(&state.foundings), state.applied);
+    /// For the driver: publishes the lineage and the removed members of a state, before the state itself.
+    pub(crate) fn set_past(&self, state: &State) {
+        *self.past() = Past {
+            foundings: Arc::clone(&state.foundings),
+            applied: state.applied,
+            removed: Arc::clone(&state.removed),
+        };
     }
 
     /// For the driver: publishes a state and its summary.

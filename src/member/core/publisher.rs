@@ -83,7 +83,7 @@ impl Publisher {
         let before = std::mem::replace(&mut self.summary, Arc::new(summary));
         log_raised(&before.raised_alarms, &self.summary.raised_alarms);
         let view = Arc::new(View { store: state.store.clone(), summary: Arc::clone(&self.summary) });
-        context.published.set_lineage(state);
+        context.published.set_past(state);
         context.published.publish(Arc::clone(&view));
         self.view = Some(view);
 

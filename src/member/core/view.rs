@@ -22,7 +22,6 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
         supported_version: state.supported_version(),
         newest_version: state.members.values().map(|info| info.command_version).max().unwrap_or(0).max(1),
         member_infos: Arc::clone(&state.members),
-        removed: Arc::clone(&state.removed),
         is_founding: state.enabled_version == 0,
         healing: state.healing,
         skipped: state.skipped,

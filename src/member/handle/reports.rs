@@ -9,6 +9,7 @@ use crate::member::status::{Alarm, Status, Traffic};
 use crate::member::view::{ClockReading, Summary};
 use crate::replica::Lineage;
 use crate::store::ClusterTime;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -22,6 +23,11 @@ impl Handle {
     /// Returns what tells the history of the applied state from others.
     pub fn lineage(&self) -> Lineage {
         self.running().map(|running| running.published.lineage()).unwrap_or_default()
+    }
+
+    /// Returns the ids that an operator or a recovery has removed.
+    pub(crate) fn removed_members(&self) -> Arc<BTreeSet<u64>> {
+        self.running().map(|running| running.published.removed_members()).unwrap_or_default()
     }
 
     /// Like [`Self::summary`], but only if some user has a rate.

@@ -161,7 +161,7 @@ impl Doorway {
             id: status.id,
             lineage: self.handle.lineage(),
             members: &summary.member_infos,
-            removed: &summary.removed,
+            removed: &self.handle.removed_members(),
             healing: summary.healing,
             enabled_version: summary.enabled_version,
             has_users: summary.auth.enabled,

@@ -118,3 +118,15 @@ fn shared_types_are_exhaustive(
     let client::DeleteOptions { prev_value, prev_index, dir, recursive } = Default::default();
     let client::Condition { value, index } = Default::default();
 }
+
+/// Does not compile if the summary, which each `Backend` must return, gains a field.
+#[allow(unused, clippy::pedantic)]
+#[rustfmt::skip]
+fn the_summary_is_exhaustive(summary: quorate::legacy::unstable::Summary) {
+    let quorate::legacy::unstable::Summary {
+        index, first_event_index, events, nodes, directories, ttl_nodes, bytes, replaced_bytes, memory_bytes,
+        revision, compacted, oldest_revision, oldest_revision_time, flat_keys, leases, pairs, raft_index,
+        raft_term, members, auth, tokens, limits, migration, raised_alarms, enabled_version,
+        supported_version, newest_version, is_founding, healing, skipped, member_infos,
+    } = summary;
+}
