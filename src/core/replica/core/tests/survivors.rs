@@ -342,6 +342,9 @@ fn any_member_proves_a_recovery_that_a_listed_member_has_signed_at_its_listed_ad
     let forced = survivor(4, false).recoveries().own.first().cloned();
     let without_state =
         |last_index| (UNLISTED, Report { membership: None, last_index, ..witness(proof()).1 });
+    let mut after_flag = witness(RecoveryProof { recovery: forced.clone(), ..proof() });
+    let later = proof().recovery.map(|first| Recovery { id: 5, last_term: first.last_term + 1, ..first });
+    after_flag.1.recoveries.as_mut().unwrap().proofs.insert(0, RecoveryProof { recovery: later, ..proof() });
     for (case, report, gives_way) in [
         ("the proof", witness(proof()), true),
         ("an empty newcomer", without_state(0), true),
@@ -350,6 +353,7 @@ fn any_member_proves_a_recovery_that_a_listed_member_has_signed_at_its_listed_ad
         ("another key", witness(RecoveryProof { incarnation: 5, ..proof() }), false),
         ("an unknown member", witness(RecoveryProof { member: 7, ..proof() }), false),
         ("the flag", witness(RecoveryProof { recovery: forced, ..proof() }), false),
+        ("a recovery after the flag", after_flag, false),
         ("no signature", (UNLISTED, recovered(4).1), false),
     ] {
         let mut member = member(1, 10);

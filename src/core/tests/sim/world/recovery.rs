@@ -130,6 +130,8 @@ impl World {
             return None;
         }
         member.disk.reset(&alone);
+        // `-force-new-cluster` also works on a member that was removed.
+        member.removed = false;
         self.errors.recoveries.extend(member.disk.recoveries.own.last().map(|it| (member.id, it.clone())));
         Some(Recovered { clock, lost_entries, ..alone })
     }
@@ -144,12 +146,17 @@ impl World {
         member.disk.recoveries = saved;
     }
 
-    /// The first recovery of `survivor` that is newer than the state of `member`, if that knows the survivor.
+    /// The first recovery that has left `member` behind, if it knows `survivor`, and that has made one of them.
     pub(super) fn later_recovery<'a>(member: &Member, survivor: &'a Member) -> Option<&'a Recovery> {
-        let removed = &member.replica.as_ref()?.state().removed;
-        let mut own = survivor.disk.recoveries.own.iter();
-        own.find(|recovery| !recovery.abandoned.iter().all(|id| removed.contains(id)))
-            .filter(|_| member.incarnation_of(survivor.id) == survivor.incarnation)
+        let (removed, recoveries) = (&member.replica.as_ref()?.state().removed, &survivor.disk.recoveries);
+        let is_later = |recovery: &&Recovery| !recovery.abandoned.iter().all(|id| removed.contains(id));
+        let knows_survivor = member.incarnation_of(survivor.id) == survivor.incarnation;
+        let own = recoveries.own.iter().find(is_later).filter(|_| knows_survivor)?;
+        // The survivor may have joined a member that was started with `-force-new-cluster`, which nobody follows.
+        let trusted =
+            recoveries.proofs.iter().filter(|it| member.incarnation_of(it.member) == it.incarnation);
+        let inherited = trusted.filter_map(|proof| proof.recovery.as_ref()).filter(is_later);
+        [own].into_iter().chain(inherited).min_by_key(|recovery| recovery.last_term)
     }
 
     /// The member stops. If its cluster heals itself, the machine moves the data aside, and joins with a new id.
