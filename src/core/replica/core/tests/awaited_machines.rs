@@ -71,6 +71,17 @@ fn a_leader_waits_a_minute_for_a_machine_and_ten_while_it_copies() {
 }
 
 #[test]
+fn a_machine_with_a_known_data_directory_is_awaited_until_it_has_the_log() {
+    let mut net = recovered();
+    let newcomer = Newcomer { incarnation: 4, ..Newcomer::default() };
+    let join = MemberChange::Join { id: 4, peer_urls: info(4).peer_urls, newcomer, zone: String::new() };
+    net.change(1, join).unwrap();
+    net.step(1, Input::Unreachable { peer: 4 });
+    assert_eq!(net.members[&1].state().incarnation_of(4), 4);
+    assert_expires_between(&mut net, 52, 60);
+}
+
+#[test]
 fn the_next_leader_waits_only_if_the_last_one_still_did() {
     let mut net = recovered();
     net.run(100);
