@@ -155,6 +155,13 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
 }
 
 #[test]
+fn a_recovery_awaits_the_addresses_of_the_members_that_answer() {
+    let survivors = member(1, 10).assess_recovery(&[stranded(4, 10)]).unwrap();
+    assert_eq!(survivors.answering, ["m4"]);
+    assert_eq!(survivors.answering_urls, ["u4"]);
+}
+
+#[test]
 fn an_election_needs_a_candidate_that_votes_and_a_majority_of_its_voters() {
     // Only member 1 knows the voters, so only it can campaign.
     for (voters, answering, abstains, expected) in [
