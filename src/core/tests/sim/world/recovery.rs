@@ -146,7 +146,9 @@ impl World {
         member.disk.recoveries = saved;
     }
 
-    /// The first recovery that has left `member` behind, if it knows `survivor`, and that has made one of them.
+    /// The first recovery in the history of `survivor` that is newer than the state of `member`.
+    ///
+    /// Returns `None` unless `member` knows the survivor, and the survivor itself was recovered since that state.
     pub(super) fn later_recovery<'a>(member: &Member, survivor: &'a Member) -> Option<&'a Recovery> {
         let (removed, recoveries) = (&member.replica.as_ref()?.state().removed, &survivor.disk.recoveries);
         let is_later = |recovery: &&Recovery| !recovery.abandoned.iter().all(|id| removed.contains(id));
