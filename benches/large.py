@@ -119,7 +119,7 @@ class Run:
         for member in self.members:
             self.count(member)
         assert may_elect or self.term() == term, f"there was an election without a fault during: {name}"
-        print(f"{name}: {self.cost.seconds:.1f} s, {self.cost.processor_seconds:.1f} s of processor time, "
+        print(f"{name}: {self.cost.seconds:.1f} s, {self.cost.processor_seconds:.1f} s of CPU time, "
               f"{self.cost.memory_mib} MiB", file=sys.stderr)
 
     @contextlib.contextmanager

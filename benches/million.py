@@ -159,7 +159,7 @@ def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: 
         member.start()
         member.await_health()
         took, processor = time.monotonic() - started, member.processor_seconds()
-        print(f"{name}: {loaded >> 20} MiB; restart in {took:.1f} s with {processor:.1f} s of processor time,"
+        print(f"{name}: {loaded >> 20} MiB; restart in {took:.1f} s with {processor:.1f} s of CPU time,"
               f" then {member.memory() >> 20} MiB", flush=True)
 
 

@@ -87,7 +87,7 @@ def main() -> None:
         members = {"http": plain, "https": secure}
         for port in ports.values():
             send(port, "PUT", "/v2/keys/k", f"value={VALUE}")
-        print("| with TLS / without | requests per second | processor time per request |\n| --- | ---: | ---: |")
+        print("| with TLS / without | requests per second | CPU time per request |\n| --- | ---: | ---: |")
         for name, work in WORK.items():
             rates, times = [], []
             for number in range(args.rounds):

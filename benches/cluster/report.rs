@@ -120,7 +120,7 @@ impl Report {
                     "{rounds} round{} with {seconds} s for each row, on new data; {keys} keys, values of {value_size} bytes. \
                      The connections are keep-alive connections to all members; a single connection uses the leader. \
                      Requests per second: median (lowest to highest round). Latencies: over all rounds. Generator: \
-                     processor time of the load generator, as a fraction of one core.",
+                     CPU time of the load generator, as a fraction of one core.",
                     if *rounds == 1 { "" } else { "s" },
                 ),
             );

@@ -134,7 +134,7 @@ pub(crate) async fn compare(options: &Options, data_root: &Path) -> Result<(), F
     let mut text = format!(
         "# Builds of Quorate\n\nMachine: {}. {} members. Rounds: {}, each with new clusters and {turns} turns of \
          {TURN:?} or one event for each build. Ratios are to the first build: the median of the turns, and their quartiles.\n\n\
-         | | build | requests/s | ratio | p99 | processor time per request | ratio | bytes per watcher |\n\
+         | | build | requests/s | ratio | p99 | CPU time per request | ratio | bytes per watcher |\n\
          | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |\n",
         machine::describe(),
         options.members,

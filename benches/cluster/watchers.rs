@@ -113,7 +113,7 @@ pub(crate) async fn measure(
         worst.as_nanos() as f64,
     );
     let each = processor * 1e9 / f64::from(EVENTS);
-    figures.add(product, format!("{title}: processor time of the member for one event"), Unit::Time, each);
+    figures.add(product, format!("{title}: CPU time of the member for one event"), Unit::Time, each);
     Ok(())
 }
 

@@ -216,6 +216,6 @@ int main(int argc, char **argv) {
     }
     sleep(2);
     long calls = done;
-    printf("%s%s %ld per second, %.1f us of processor time each\n", argv[1], argv[2], calls / 2,
+    printf("%s%s %ld per second, %.1f us of CPU time each\n", argv[1], argv[2], calls / 2,
            (processor_us() - before) / calls);
 }

@@ -128,7 +128,7 @@ fn measure(program: &mut Command, works: &[&str], options: &Options) -> Result<F
             let calls = next_number()?;
             let (took, cpu) = (started.elapsed(), machine::cpu_time_of(child.id()) - cpu);
             figures.push((format!("{work}, {tasks} tasks: calls per second"), calls / took.as_secs_f64()));
-            figures.push((format!("{work}, {tasks} tasks: µs of processor time"), cpu * 1e6 / calls));
+            figures.push((format!("{work}, {tasks} tasks: µs of CPU time"), cpu * 1e6 / calls));
         }
     }
 

@@ -81,7 +81,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value }} new leaders in 15 minutes"
-          description: Members are overloaded or lose messages. Check disks, processors and network, or increase -election-timeout.
+          description: Members are overloaded or lose messages. Check the disks, the CPU and the network, or increase -election-timeout.
 
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="quorate"}[5m])) > 0.5
@@ -114,7 +114,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Keep-alives wait for up to {{ $value }} s at {{ $labels.instance }}, which delays or refuses new leases"
-          description: Give the members more processor time (deploy/sizing.md), check their disks, or use longer TTLs.
+          description: Give the members more CPU (deploy/sizing.md), check their disks, or use longer TTLs.
 
       - alert: QuorateRequestsFail
         expr: >-

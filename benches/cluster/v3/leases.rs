@@ -37,7 +37,7 @@ pub(super) async fn measure(
     let alive: pb::LeaseLeasesResponse =
         connection.call("/etcdserverpb.Lease/LeaseLeases", &pb::LeaseLeasesRequest {}).await?;
     results.title = format!("{leases} leases of {ttl_seconds} s that are kept alive");
-    results.add("processor time", Unit::Cores, cores);
+    results.add("CPU time", Unit::Cores, cores);
     results.add("expired", Unit::Count, leases.saturating_sub(alive.leases.len()) as f64);
     Ok(())
 }

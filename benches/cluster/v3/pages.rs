@@ -42,7 +42,7 @@ pub(super) async fn measure(
         let time = (started.elapsed() / LISTINGS).as_nanos() as f64;
         results.title = format!("{count} keys in pages of {PAGE}, beside a writer");
         results.add("time", Unit::Time, time);
-        results.add("processor time", Unit::Time, (cpu_time(members) - cpu) * 1e9 / f64::from(LISTINGS));
+        results.add("CPU time", Unit::Time, (cpu_time(members) - cpu) * 1e9 / f64::from(LISTINGS));
         times.push(time);
     }
     results.add("time / that of a tenth of the keys", Unit::Ratio, times[1] / times[0]);

@@ -173,7 +173,7 @@ pub(super) async fn measure(
     let (count, seconds) = (latencies.total().max(1) as f64, length.as_secs_f64());
     results.add("rate", Unit::PerSecond, count / seconds);
     results.add("p99", Unit::Time, latencies.quantile(0.99) as f64);
-    results.add("processor time per request", Unit::Time, (after.0 - before.0) * 1e9 / count);
+    results.add("CPU time per request", Unit::Time, (after.0 - before.0) * 1e9 / count);
     results.add("generator", Unit::Cores, (after.1 - before.1) / seconds);
     if work.setting() == Setting::Million {
         let largest = members.iter().map(|member| machine::memory(member.pid(), "VmRSS")).max();

@@ -99,7 +99,7 @@ pub(super) async fn measure(
     let cpu = machine::cpu_time_of(pid) - cpu;
     results.title = title(count, connections);
     results.add("time to the last delivery", Unit::Time, total.as_nanos() as f64 / EVENTS as f64);
-    results.add("processor time of the member per event", Unit::Time, cpu * 1e9 / EVENTS as f64);
+    results.add("CPU time of the member per event", Unit::Time, cpu * 1e9 / EVENTS as f64);
     results.add("memory each", Unit::Bytes, watchers.memory as f64 / count as f64);
     Ok(())
 }
