@@ -174,7 +174,7 @@ def report(options, rows, members, loads, seconds):
         f" median {statistics.median(row[2] for row in rows) / MIB:.0f} MiB; at most {max(row[2] for row in early) / MIB:.0f} in the first half, {max(row[2] for row in late) / MIB:.0f} in the second",
         f"- written to the disk by one member while keys are overwritten: {per_byte:.1f} bytes for each byte of a value",
         f"- resident memory of one member: at most {max(row[5] for row in early) / MIB:.0f} MiB in the first half, {max(row[5] for row in late) / MIB:.0f} in the second",
-        f"- processor: {100 * processor:.0f} % of one core for each member",
+        f"- CPU: {100 * processor:.0f} % of one core for each member",
         f"- the limit was {'never exceeded' if not exceeded else f'exceeded in {len(exceeded)} of {len(rows)} rows'}; measured once a second, each row of the CSV contains the highest values of {ROW_SECONDS} s",
     ]
     return "\n".join(lines) + "\n", not exceeded

@@ -97,7 +97,7 @@ def measure(args: argparse.Namespace, data: Path) -> dict[str, float]:
         "file MiB": args.snapshot.stat().st_size // MIB,
         "keys": int(found["count"]),
         "seconds": round(seconds, 1),
-        "processor seconds": round(usage.ru_utime + usage.ru_stime, 1),
+        "CPU seconds": round(usage.ru_utime + usage.ru_stime, 1),
         "restore MiB": usage.ru_maxrss >> 10,
         "member MiB": int(peak_kib) >> 10,
     }

@@ -230,7 +230,7 @@ def medians(runs: list[dict[str, Cost]]) -> dict[str, Cost]:
 
 def compare(tenth: dict[str, Cost], whole: dict[str, Cost]) -> list[str]:
     """Prints a table. Returns the figures that grow too fast."""
-    print("\n| step | seconds | processor seconds | memory, MiB |\n| --- | ---: | ---: | ---: |")
+    print("\n| step | seconds | CPU seconds | memory, MiB |\n| --- | ---: | ---: | ---: |")
     too_fast = []
     for step in whole:
         pairs = {field: (getattr(tenth[step], field), getattr(whole[step], field)) for field in GROWTH_MAX}
