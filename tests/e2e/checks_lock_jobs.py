@@ -17,15 +17,21 @@ from locking import COMMANDS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line,
 
 # Longer than the tool delays a signal, in seconds. A repeated signal arrives within this time.
 SETTLE = 0.6
-TRAPS = "for name in HUP INT QUIT USR1 USR2 ALRM TERM WINCH; do trap \"echo $0-$name\" $name; done"
-REPORT = f"{TRAPS}; echo ready; until read line; do :; done"
-SLEEP = "sh -c 'echo ready; exec sleep 100'"
+NAMES = "HUP INT QUIT USR1 USR2 ALRM TERM WINCH"
+TRAPS = f'for name in {NAMES}; do trap "echo $0-$name" $name; done'
+# Prints each signal until stdin has a line. It polls, because a handler is postponed if its signal arrives just before a read.
+REPORT = (
+    f'$| = 1; $SIG{{$_}} = sub {{ print "$ARGV[0]-$_[0]\\n" }} for qw({NAMES}); print "ready\\n"; '
+    "vec($stdin, 0, 1) = 1; 1 until select($found = $stdin, undef, undef, 0.1) > 0"
+)
+# It is ready once its parent waits for it. bash overlooks a signal that arrives just before it begins to wait.
+SLEEP = "sh -c 'until grep -q ^State:.S /proc/$PPID/status; do :; done; echo ready; exec sleep 100'"
 
-REPORTER = ["sh", "-c", REPORT, "command"]
-WITH_WORKER = ["sh", "-c", f"{TRAPS}; exec 3<&0; sh -c '{REPORT}' worker <&3 & until wait; do :; done", "command"]
+REPORTER = ["perl", "-e", REPORT, "command"]
+WITH_WORKER = ["sh", "-c", f"{TRAPS}; exec 3<&0; perl -e '{REPORT}' worker <&3 & until wait; do :; done", "command"]
 CLEANS_UP = ["bash", "-c", f"trap 'sleep {SETTLE} && echo clean' EXIT; {SLEEP}"]
 CLEANS_UP_LATER = ["sh", "-c", f"trap '(sleep {SETTLE} && echo clean) & exit 3' TERM; {SLEEP} & wait"]
-STOPS_WORKER = ["sh", "-c", f"trap 'kill $!; sleep 0.1; exit 3' TERM; exec 3<&0; sh -c '{REPORT}' worker <&3 & wait"]
+STOPS_WORKER = ["sh", "-c", f"trap 'kill $!; sleep 0.1; exit 3' TERM; exec 3<&0; perl -e '{REPORT}' worker <&3 & wait"]
 # Becomes the leader of a process group, as `timeout` does.
 OWN_GROUP = ["perl", "-e", "setpgrp; exec @ARGV"]
 
