@@ -34,8 +34,8 @@ INTERVAL = 0.01
 # A request without a response in this time is an error, in seconds.
 TIMEOUT = 5.0
 KEY = b"well-behaved"
-# If neither product is delayed, the medians differ by up to this much in either direction.
-NOISE_MS = 2.0
+# How far Quorate's median may be above etcd's. Without a margin, chance would decide a tie.
+MARGIN_MS = 2.0
 
 
 @dataclasses.dataclass
@@ -176,7 +176,7 @@ def main() -> None:
             p99s = sorted(run.p99_ms for run in own_runs)
             counts = " | ".join(map(str, dataclasses.astuple(result)[1:]))
             print(f"| {name} | {product} | {result.p99_ms:.1f} ms | {p99s[0]:.1f} to {p99s[-1]:.1f} | {counts} |", flush=True)
-        if ours.errors or ours.elections or ours.p99_ms > theirs.p99_ms + NOISE_MS:
+        if ours.errors or ours.elections or ours.p99_ms > theirs.p99_ms + MARGIN_MS:
             failed.append(name)
     if failed:
         sys.exit(f"greedy: Quorate has missed the goal beside {', '.join(failed)}")

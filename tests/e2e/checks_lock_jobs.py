@@ -19,12 +19,13 @@ from locking import COMMANDS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line,
 SETTLE = 0.6
 NAMES = "HUP INT QUIT USR1 USR2 ALRM TERM WINCH"
 TRAPS = f'for name in {NAMES}; do trap "echo $0-$name" $name; done'
-# Prints each signal until stdin has a line. It polls, because a handler is postponed if its signal arrives just before a read.
+# A Perl program that prints each signal until stdin is readable. It polls, because a signal that arrives just before a
+# blocking read would be handled only after that read.
 REPORT = (
     f'$| = 1; $SIG{{$_}} = sub {{ print "$ARGV[0]-$_[0]\\n" }} for qw({NAMES}); print "ready\\n"; '
     "vec($stdin, 0, 1) = 1; 1 until select($found = $stdin, undef, undef, 0.1) > 0"
 )
-# It is ready once its parent waits for it. bash overlooks a signal that arrives just before it begins to wait.
+# Prints "ready" only once its parent is waiting for it, because bash overlooks a signal that arrives just before that wait.
 SLEEP = "sh -c 'until grep -q ^State:.S /proc/$PPID/status; do :; done; echo ready; exec sleep 100'"
 
 REPORTER = ["perl", "-e", REPORT, "command"]
