@@ -44,8 +44,9 @@ impl EarlyAckNote {
             return false;
         }
         // A ping from before the start of this process may be older than the note that it has forgotten.
+        // Such a ping is not confirmed either: without its date, an older ping could withdraw the note.
         if self.is_assumed() && ping.receiver_session.is_some_and(|addressed| addressed != session) {
-            return ping.open_early_acks;
+            return false;
         }
         self.newest = (term, ping.sent_micros);
         self.has_open_early_acks = ping.open_early_acks;
