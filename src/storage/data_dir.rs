@@ -324,11 +324,9 @@ fn lock_exclusively(lock: &File, path: &Path) -> Result<(), StorageError> {
 /// Fails if the directory is not writable. The message is clearer than that of a later write.
 fn check_writable(member: &Path) -> Result<(), StorageError> {
     let probe = member.join(format!("probe{}", files::TMP_SUFFIX));
-    files::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(&probe)
-        .context("creating files in", member)?;
-    files::remove(&probe)
+    match files::options().write(true).create(true).truncate(true).open(&probe) {
+        // A full XFS refuses even an empty file. A full disk must not prevent a start.
+        Err(error) if is_out_of_space(&error) => Ok(()),
+        result => result.context("creating files in", member).and_then(|_| files::remove(&probe)),
+    }
 }

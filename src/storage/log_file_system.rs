@@ -170,7 +170,7 @@ impl LogFile {
         let copy = files::with_suffix(&self.path, CUT_SUFFIX);
         match fs::write(&copy, tail) {
             // The copy only serves analysis. A full disk must not prevent a start.
-            Err(e) if is_out_of_space(&e) => fs::remove_file(&copy),
+            Err(e) if is_out_of_space(&e) => files::remove(&copy).map_err(io::Error::other),
             result => result,
         }
     }
