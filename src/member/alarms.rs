@@ -133,7 +133,8 @@ pub(crate) fn log_refusal(now: &RaftStatus, store: &Store) {
     match now.low_space {
         Some(LowSpace::Disk) => tracing::warn!(
             leads = now.leads,
-            "the cluster refuses writes, because the disks of too many members are nearly full; reads and deletes still work"
+            "the cluster refuses writes, because the disks of too many members are nearly full; reads and deletes still \
+             work, and live services keep their keys"
         ),
         Some(LowSpace::Quota) => tracing::warn!(
             leads = now.leads,

@@ -83,7 +83,7 @@ impl StartedMember {
         let settings = driver_settings(config, &identity, &storage, new_log_bytes);
 
         // The reserve depends on the size of the disk, so the monitor measures once before it runs.
-        let disk_monitor = shared.disk_monitor(config, data_dir, ends.stopped.clone());
+        let mut disk_monitor = shared.disk_monitor(config, data_dir, ends.stopped.clone());
         disk_monitor.check();
         // Checkpoints and snapshots leave half of the reserve free for the log.
         storage.checkpoints.set_reserve_bytes(shared.space.reserve_bytes() / 2);
@@ -220,6 +220,7 @@ impl Shared {
             alarms: Arc::clone(&self.alarms),
             driver: self.driver.clone(),
             stopped,
+            level: crate::replica::SpaceLevel::Ample,
         }
     }
 

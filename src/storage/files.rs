@@ -196,11 +196,13 @@ pub struct DiskSpace {
     pub total: u64,
 }
 
-/// Returns the space of the file system that contains `path`.
+/// Returns the space of the file system that contains `path`. If it reports no size, as ramfs does, the total is 0
+/// and the free space is unlimited.
 pub fn disk_space(path: &Path) -> Result<DiskSpace, StorageError> {
     let stat = rustix::fs::statvfs(path).context("reading the free space of", path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+    let free = if stat.f_blocks == 0 { u64::MAX } else { bytes(stat.f_bavail) };
+    Ok(DiskSpace { free, total: bytes(stat.f_blocks) })
 }
 
 /// Fails with `NoSpace` if less than `reserve_bytes` of the disk are free. They are reserved for

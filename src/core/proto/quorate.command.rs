@@ -867,6 +867,8 @@ pub enum HealingReason {
     Expired = 8,
     Superseded = 9,
     Full = 10,
+    /// A reason only selects a log message, so programs before 0.9.0 apply the change in the same way.
+    LowSpace = 11,
 }
 impl HealingReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -886,6 +888,7 @@ impl HealingReason {
             Self::Expired => "HEALING_REASON_EXPIRED",
             Self::Superseded => "HEALING_REASON_SUPERSEDED",
             Self::Full => "HEALING_REASON_FULL",
+            Self::LowSpace => "HEALING_REASON_LOW_SPACE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -902,6 +905,7 @@ impl HealingReason {
             "HEALING_REASON_EXPIRED" => Some(Self::Expired),
             "HEALING_REASON_SUPERSEDED" => Some(Self::Superseded),
             "HEALING_REASON_FULL" => Some(Self::Full),
+            "HEALING_REASON_LOW_SPACE" => Some(Self::LowSpace),
             _ => None,
         }
     }

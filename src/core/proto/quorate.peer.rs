@@ -254,6 +254,9 @@ pub struct Ping {
     /// start of that process. Programs before 0.8.0 omit it.
     #[prost(fixed64, optional, tag = "8")]
     pub receiver_session: ::core::option::Option<u64>,
+    /// Programs before 0.9.0 omit it. They also refuse renewals while their leader refuses writes for lack of disk space.
+    #[prost(enumeration = "SpaceLevel", optional, tag = "9")]
+    pub space_level: ::core::option::Option<i32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {
@@ -448,3 +451,39 @@ pub struct SnapshotChunk {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotInstalled {}
+/// The free space on a member's disk, compared with its reserve. A greater level means less space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SpaceLevel {
+    Ample = 0,
+    /// The disk is near its reserve.
+    Filling = 1,
+    /// Less than the reserve is free. The rest is for renewals and deletes.
+    Low = 2,
+    /// The rest is only for deletes and membership changes.
+    Exhausted = 3,
+}
+impl SpaceLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Ample => "SPACE_LEVEL_AMPLE",
+            Self::Filling => "SPACE_LEVEL_FILLING",
+            Self::Low => "SPACE_LEVEL_LOW",
+            Self::Exhausted => "SPACE_LEVEL_EXHAUSTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SPACE_LEVEL_AMPLE" => Some(Self::Ample),
+            "SPACE_LEVEL_FILLING" => Some(Self::Filling),
+            "SPACE_LEVEL_LOW" => Some(Self::Low),
+            "SPACE_LEVEL_EXHAUSTED" => Some(Self::Exhausted),
+            _ => None,
+        }
+    }
+}

@@ -3,6 +3,7 @@
 use crate::auth::{Auth, TokenChange};
 use crate::proto::command::Batch;
 use crate::proto::command::migration_step::Step as MigrationStep;
+use crate::proto::peer::SpaceLevel;
 use crate::proto::peer::{LeaderStatus, Report, Signal};
 use crate::replica::effects::Token;
 use crate::replica::log::position::LogPosition;
@@ -233,10 +234,10 @@ pub enum Input {
         /// Whether the peer received all of it.
         ok: bool,
     },
-    /// The free space on the disk of this member fell below its reserve, or is sufficient again.
+    /// The free space on the disk of this member was measured.
     DiskSpace {
-        /// Whether space is low.
-        low: bool,
+        /// Its level.
+        level: SpaceLevel,
     },
     /// Transfers leadership to the best follower if this member leads, because it is about to stop.
     TransferLeadership,

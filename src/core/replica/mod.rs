@@ -64,7 +64,7 @@ pub use crate::proto::command::{
     Description, HealingSettings, Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure,
     MigrationFinish, MigrationSource, Newcomer, Newcomers, Presence,
 };
-pub use crate::proto::peer::{Outlook, Recoveries, Recovery, Reserve, Safety, UNLISTED};
+pub use crate::proto::peer::{Outlook, Recoveries, Recovery, Reserve, Safety, SpaceLevel, UNLISTED};
 pub use crate::proto::state::{Founding, Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};

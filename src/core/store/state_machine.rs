@@ -280,6 +280,23 @@ impl Store {
         }
     }
 
+    /// Whether a command only moves a deadline: a refresh, or a write with a TTL that repeats the value
+    /// of an expiring node.
+    pub(crate) fn is_renewal(&self, command: &Command) -> bool {
+        match command {
+            Command::Set { refresh: true, .. }
+            | Command::Update { refresh: true, .. }
+            | Command::CompareAndSwap { refresh: true, .. } => true,
+            Command::Set { key, value, ttl: Some(_), dir: false, .. }
+            | Command::Update { key, value, ttl: Some(_), .. }
+            | Command::CompareAndSwap { key, value, ttl: Some(_), .. } => {
+                let old = self.nodes.get(key.as_bytes());
+                old.is_some_and(|old| old.expires() && old.value().unwrap_or_default() == &value[..])
+            }
+            _ => false,
+        }
+    }
+
     /// The event history.
     #[must_use]
     pub fn history(&self) -> &EventHistory {

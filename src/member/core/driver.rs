@@ -27,7 +27,7 @@ use crate::member::watch::AppliedBatch;
 use crate::member::{ServerError, StopCause};
 use crate::proto::command::ChangeKind;
 use crate::replica::{
-    DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
+    DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, SpaceLevel, State, WakeThresholds,
 };
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
@@ -307,7 +307,7 @@ impl Driver {
                 self.context.alarms.lost_quorum.store(Arc::new(lost));
             }
             Input::Connected { .. } => self.forget_abandoned(now),
-            Input::DiskSpace { low } => self.checkpoint_plan.set_low_space(*low),
+            Input::DiskSpace { level } => self.checkpoint_plan.set_low_space(*level >= SpaceLevel::Low),
             Input::SnapshotSent { peer, .. } => _ = self.snapshot_states.remove(peer),
             _ => {}
         }
@@ -523,7 +523,8 @@ impl Driver {
     fn checkpoint_if_due(&mut self) {
         let state = self.replica.state();
         self.checkpoint_may_pause.take_if(|_| self.checkpoint_plan.is_late());
-        let (free_bytes, now) = (self.context.space.free_bytes(), self.context.clock.now());
+        let (free_bytes, now) =
+            (self.context.space.free_bytes().unwrap_or(u64::MAX), self.context.clock.now());
         if self.checkpoint_plan.begin_if_due(state, free_bytes, now).is_none() {
             return;
         }

@@ -104,8 +104,8 @@ impl LogThread {
         let Some(number) = batch.number else { return Ok(()) };
         if !batch.entries.is_empty() || batch.hard_state.is_some() {
             let bytes = batch.entries.iter().map(|entry| entry.data.len() as u64 + 64).sum();
-            if self.space.on_write(bytes) {
-                let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskSpace { low: true }));
+            if let Some(level) = self.space.on_write(bytes) {
+                let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskSpace { level }));
             }
             let started = Instant::now();
             self.retry_while_disk_is_full(self.log.dir(), bytes, || {

@@ -1,20 +1,19 @@
 //! Measures the free disk space in the background, and raises alarms.
 //!
-//! Space is low when less than the reserve is free. It stays low until 1.25 times the reserve is
-//! free. Between two measurements, written log bytes are subtracted from the free space, so that a
-//! burst of writes cannot use up the reserve. This costs each write one atomic operation, and no
-//! system call.
+//! The free space has a level, relative to the reserve ([`LEVELS`]). Between two measurements, written
+//! log bytes are subtracted from the free space, so that a burst of writes cannot use up the reserve.
+//! This costs each write one atomic operation, and no system call.
 //!
 //! The leader decides whether the cluster refuses writes (`replica::LowSpace`).
 
 use crate::member::alarms::Alarms;
 use crate::member::core::input::DriverInput;
-use crate::replica::Input;
+use crate::replica::{Input, SpaceLevel};
 use crate::storage::{DiskSpace, StorageError, disk_space};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -24,15 +23,28 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RESERVE_BYTES: u64 = 64 << 20;
 const RESERVE_SHARE: u64 = 10;
 
+/// Each level, the free space below which it begins, and the free space at which it ends. Both are in
+/// eighths of the reserve. A checkpoint leaves half of the reserve free, so it never exhausts the disk.
+const LEVELS: [(SpaceLevel, u64, u64); 3] =
+    [(SpaceLevel::Exhausted, 1, 2), (SpaceLevel::Low, 8, 10), (SpaceLevel::Filling, 24, 32)];
+
 /// An estimate of the free disk space.
 #[derive(Debug, Default)]
 pub(crate) struct FreeSpace {
     /// Bytes. Negative if more was written than was free.
     free: AtomicI64,
     reserve: AtomicU64,
-    low: AtomicBool,
-    /// Space will soon be low.
-    filling: AtomicBool,
+    /// A [`SpaceLevel`].
+    level: AtomicI32,
+    /// The file system reports its size.
+    has_size: AtomicBool,
+}
+
+fn level_of(free: u64, reserve: u64, before: SpaceLevel) -> SpaceLevel {
+    let is_reached = |(level, begin, end): &(SpaceLevel, u64, u64)| {
+        free < reserve.saturating_mul(if before >= *level { *end } else { *begin }) / 8
+    };
+    LEVELS.into_iter().find(is_reached).map_or(SpaceLevel::Ample, |(level, ..)| level)
 }
 
 /// Space is low on this disk if less is free, in bytes.
@@ -41,16 +53,20 @@ pub(crate) fn reserve_of(disk: DiskSpace, configured: Option<u64>) -> u64 {
 }
 
 impl FreeSpace {
-    /// Subtracts bytes that are written to the log. Returns `true` if space has become low.
-    pub(crate) fn on_write(&self, bytes: u64) -> bool {
+    /// Subtracts bytes that are written to the log. Returns the level if it has become worse.
+    pub(crate) fn on_write(&self, bytes: u64) -> Option<SpaceLevel> {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         let free = self.free.fetch_sub(bytes, Ordering::Relaxed).saturating_sub(bytes);
-        let reserve = i64::try_from(self.reserve_bytes()).unwrap_or(i64::MAX);
-        free < reserve && !self.low.swap(true, Ordering::Relaxed)
+        let level = level_of(u64::try_from(free).unwrap_or(0), self.reserve_bytes(), SpaceLevel::Ample);
+        let is_worse =
+            level >= SpaceLevel::Low && self.level.fetch_max(level.into(), Ordering::Relaxed) < level.into();
+        is_worse.then_some(level)
     }
 
-    pub(crate) fn free_bytes(&self) -> u64 {
-        u64::try_from(self.free.load(Ordering::Relaxed)).unwrap_or(0)
+    /// `None` if the file system reports no size.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let free = u64::try_from(self.free.load(Ordering::Relaxed)).unwrap_or(0);
+        self.has_size.load(Ordering::Relaxed).then_some(free)
     }
 
     /// Space is low if less than this is free.
@@ -58,23 +74,16 @@ impl FreeSpace {
         self.reserve.load(Ordering::Relaxed)
     }
 
-    /// Returns whether space will soon be low, if that has changed. Call after [`Self::update`].
-    fn update_filling(&self, measured: DiskSpace) -> Option<bool> {
-        let (reserve, was_filling) = (self.reserve_bytes(), self.filling.load(Ordering::Relaxed));
-        let is_filling = measured.free < if was_filling { 4 * reserve } else { 3 * reserve };
-        self.filling.store(is_filling, Ordering::Relaxed);
-        (is_filling != was_filling).then_some(is_filling)
-    }
-
-    /// Stores a measurement. Returns whether space is low, if that has changed.
-    fn update(&self, measured: DiskSpace, configured_reserve: Option<u64>) -> Option<bool> {
+    /// Stores a measurement. Returns the level.
+    fn update(&self, measured: DiskSpace, configured_reserve: Option<u64>) -> SpaceLevel {
         let reserve = reserve_of(measured, configured_reserve);
         self.reserve.store(reserve, Ordering::Relaxed);
         self.free.store(i64::try_from(measured.free).unwrap_or(i64::MAX), Ordering::Relaxed);
-        let was_low = self.low.load(Ordering::Relaxed);
-        let is_low = measured.free < if was_low { reserve + reserve / 4 } else { reserve };
-        self.low.store(is_low, Ordering::Relaxed);
-        (is_low != was_low).then_some(is_low)
+        self.has_size.store(measured.total > 0, Ordering::Relaxed);
+        let before = SpaceLevel::try_from(self.level.load(Ordering::Relaxed)).unwrap_or_default();
+        let level = level_of(measured.free, reserve, before);
+        self.level.store(level.into(), Ordering::Relaxed);
+        level
     }
 }
 
@@ -89,10 +98,12 @@ pub(crate) struct DiskMonitor {
     pub driver: mpsc::Sender<DriverInput>,
     /// Closed when the member stops.
     pub stopped: Receiver<()>,
+    /// The level at the last check.
+    pub level: SpaceLevel,
 }
 
 impl DiskMonitor {
-    pub(crate) fn run(self) {
+    pub(crate) fn run(mut self) {
         while self.stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
             self.check();
         }
@@ -100,98 +111,92 @@ impl DiskMonitor {
 
     /// Measures once. Also called before the member starts, so that it knows its free space from
     /// the beginning.
-    pub(crate) fn check(&self) {
-        match self.fullest_disk() {
-            Ok((dir, measured)) => {
-                let reported = self.alarms.space.load(Ordering::Relaxed);
-                let changed = self.space.update(measured, self.reserve);
-                if self.space.update_filling(measured) == Some(true) {
-                    tracing::warn!(
-                        path = %dir.display(),
-                        free_mib = measured.free >> 20,
-                        refuses_writes_at_mib = self.space.reserve_bytes() >> 20,
-                        "the disk fills up: free some space before the cluster refuses writes"
-                    );
-                }
-                // The log thread may have noticed it first, in `on_write`.
-                let low = changed.unwrap_or_else(|| self.space.low.load(Ordering::Relaxed));
-                if low != reported || changed.is_some() {
-                    self.report(dir, measured, low);
-                }
-            }
-            Err(error) => tracing::warn!(%error, "could not measure the free disk space"),
+    pub(crate) fn check(&mut self) {
+        let (dir, measured) = match fullest_disk(&self.dirs) {
+            Ok(found) => found,
+            Err(error) => return tracing::warn!(%error, "could not measure the free disk space"),
+        };
+        let level = self.space.update(measured, self.reserve);
+        self.alarms.space.store(level >= SpaceLevel::Low, Ordering::Relaxed);
+        let before = std::mem::replace(&mut self.level, level);
+        if before != level {
+            log_level(dir, measured.free, self.space.reserve_bytes(), level, before >= SpaceLevel::Low);
         }
+        // Each check reports, because the driver's queue may be full, or a report of the log thread may be late.
+        let _ = self.driver.try_send(DriverInput::Replica(Input::DiskSpace { level }));
     }
+}
 
-    fn fullest_disk(&self) -> Result<(&Path, DiskSpace), StorageError> {
-        let [log, state] = &self.dirs;
-        let (log, state) = ((log.as_path(), disk_space(log)?), (state.as_path(), disk_space(state)?));
-        Ok(std::cmp::min_by_key(log, state, |(_, space)| space.free))
-    }
+fn fullest_disk([log, state]: &[PathBuf; 2]) -> Result<(&Path, DiskSpace), StorageError> {
+    let (log, state) = ((log.as_path(), disk_space(log)?), (state.as_path(), disk_space(state)?));
+    Ok(std::cmp::min_by_key(log, state, |(_, space)| space.free))
+}
 
-    fn report(&self, dir: &Path, measured: DiskSpace, low: bool) {
-        let (free_mib, reserve_mib) = (measured.free >> 20, self.space.reserve_bytes() >> 20);
-        let path = dir.display();
-        if low {
-            tracing::error!(
-                %path,
-                free_mib,
-                reserve_mib,
-                "the disk is nearly full: the cluster refuses writes unless enough other members have space. \
-                 Free some space on this disk"
-            );
-        } else {
-            tracing::info!(%path, free_mib, reserve_mib, "the disk has enough free space again");
-        }
-        // If the driver's queue is full, the alarm keeps its value, so that the next check reports
-        // again.
-        let sent = self.driver.try_send(DriverInput::Replica(Input::DiskSpace { low })).is_ok();
-        self.alarms.space.store(low == sent, Ordering::Relaxed);
+fn log_level(dir: &Path, free: u64, reserve: u64, level: SpaceLevel, was_low: bool) {
+    let (path, free_mib, reserve_mib) = (dir.display(), free >> 20, reserve >> 20);
+    match level {
+        SpaceLevel::Exhausted => tracing::error!(
+            %path,
+            free_mib,
+            reserve_mib,
+            "the disk is nearly full: unless enough other members have space, the cluster refuses even \
+             renewals, and no key expires. Free some space on this disk"
+        ),
+        SpaceLevel::Low => tracing::error!(
+            %path,
+            free_mib,
+            reserve_mib,
+            "the disk is nearly full: the cluster refuses writes unless enough other members have space. \
+             Free some space on this disk"
+        ),
+        _ if was_low => tracing::info!(%path, free_mib, reserve_mib, "the disk has enough free space again"),
+        SpaceLevel::Filling => tracing::warn!(
+            %path,
+            free_mib,
+            refuses_writes_at_mib = reserve_mib,
+            "the disk fills up: free some space before the cluster refuses writes"
+        ),
+        SpaceLevel::Ample => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use SpaceLevel::{Ample, Exhausted, Filling, Low};
 
     const MIB: u64 = 1 << 20;
 
-    fn measured(free: u64) -> DiskSpace {
-        DiskSpace { free, total: 100 * MIB }
+    fn measured(free_mib: u64) -> DiskSpace {
+        DiskSpace { free: free_mib * MIB, total: 160 * MIB }
     }
 
     #[test]
-    fn the_alarm_has_hysteresis() {
+    fn each_level_has_hysteresis() {
         let space = FreeSpace::default();
-        assert_eq!(space.update(measured(50 * MIB), None), None);
-        assert_eq!((space.free_bytes(), space.reserve_bytes()), (50 * MIB, 10 * MIB), "a tenth of the disk");
-        assert_eq!(space.update(measured(11 * MIB), None), None);
-        assert_eq!(space.update(measured(9 * MIB), None), Some(true));
-        assert_eq!(space.update(measured(12 * MIB), None), None);
-        assert_eq!(space.update(measured(13 * MIB), None), Some(false));
-        assert_eq!(space.update(measured(30 * MIB), Some(40 * MIB)), Some(true), "as configured");
-        assert_eq!(space.update(measured(0), Some(0)), Some(false), "no reserve");
-    }
-
-    #[test]
-    fn a_disk_that_fills_up_is_noticed_early() {
-        let space = FreeSpace::default();
-        space.update(measured(50 * MIB), None);
-        let changes = [31, 29, 35, 41].map(|free| space.update_filling(measured(free * MIB)));
-        assert_eq!(changes, [None, Some(true), None, Some(false)]);
+        let falling = [(48, Ample), (47, Filling), (16, Filling), (15, Low), (2, Low), (1, Exhausted)];
+        let rising = [(3, Exhausted), (4, Low), (19, Low), (20, Filling), (63, Filling), (64, Ample)];
+        for (free, level) in falling.into_iter().chain(rising) {
+            assert_eq!(space.update(measured(free), None), level, "with {free} MiB");
+        }
+        assert_eq!(
+            (space.free_bytes(), space.reserve_bytes()),
+            (Some(64 * MIB), 16 * MIB),
+            "a tenth of the disk"
+        );
+        assert_eq!(space.update(measured(30), Some(40 * MIB)), Low, "as configured");
+        assert_eq!(space.update(measured(0), Some(0)), Ample, "no reserve");
     }
 
     #[test]
     fn writes_between_two_measurements_reduce_the_free_space() {
         let space = FreeSpace::default();
-        space.update(measured(20 * MIB), None);
-        assert!(!space.on_write(5 * MIB));
-        assert!(!space.on_write(5 * MIB));
-        assert!(space.on_write(1));
-        assert!(!space.on_write(MIB), "reported once");
+        space.update(measured(26), None);
+        let levels = [10 * MIB, 1, MIB, 13 * MIB, 9 * MIB].map(|bytes| space.on_write(bytes));
+        assert_eq!(levels, [None, Some(Low), None, Some(Exhausted), None], "each is reported once");
         assert_eq!(
-            space.update(measured(20 * MIB), None),
-            Some(false),
+            space.update(measured(26), None),
+            Filling,
             "compressed entries need less space than was subtracted"
         );
     }

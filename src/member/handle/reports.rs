@@ -66,7 +66,7 @@ impl Handle {
             healthy: known.status.healthy
                 && !running.alarms.stopped.initialized()
                 && *running.client_urls_known.borrow(),
-            free_disk_bytes: Some(running.space.free_bytes()),
+            free_disk_bytes: running.space.free_bytes(),
             leader_contact: running.clock.since_leader_contact(),
             core_delay: running.clock.driver_delay(),
             raised: running.published.summary().raised_alarms.clone(),
@@ -166,7 +166,7 @@ impl Handle {
             (
                 "quorate_disk_free_bytes",
                 "Free space of the data directory's file system.",
-                space.free_bytes() as f64,
+                space.free_bytes().map_or(f64::INFINITY, |bytes| bytes as f64),
             ),
             (
                 "quorate_disk_reserve_bytes",

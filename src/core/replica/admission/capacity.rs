@@ -6,12 +6,15 @@
 //! - no quorum of voters has enough space, or
 //! - the keyspace has reached its quota.
 //!
-//! It still accepts deletes, expiries and membership changes, which use the reserve on each disk. At
-//! the quota, it also accepts writes that do not make the keyspace larger, so that services can
-//! renew their registrations.
+//! It still accepts renewals, deletes, expiries and membership changes, which use the reserve on each
+//! disk. At the quota, it accepts all writes that do not make the keyspace larger.
+//!
+//! Renewals must not use up the space that deletes need. So the leader refuses them too if its disk, or
+//! those of a quorum, are exhausted ([`SpaceLevel`](crate::replica::SpaceLevel)). That counts as an
+//! outage, in which nothing expires (`ttl::outage`).
 //!
 //! The leader reports its decision in its `LeaderStatus`, so that followers refuse such writes
-//! themselves. The status also lists forwarded writes that the leader refused. If the follower sent
+//! themselves. They always forward renewals. The status also lists forwarded writes that the leader refused. If the follower sent
 //! such a write only once, the write cannot be in any log, and its client gets the error at once.
 //! If the follower sent it several times, another copy may be in a log, and the write stays pending
 //! (`Pending::refused_by_leader`).
@@ -38,13 +41,22 @@ pub enum LowSpace {
     Quota,
 }
 
+/// The writes that are still accepted while space is low.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Accepted {
+    /// All writes that do not make the keyspace larger.
+    NoGrowth,
+    RenewalsAndDeletes,
+    Deletes,
+}
+
 /// Whether a request may be proposed although space is low. `store` is the applied state.
-pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> bool {
+pub(crate) fn is_allowed(body: &Body, accepted: Accepted, store: &Store) -> bool {
     let write = match body {
         Body::Write(write) => write,
         Body::WriteV3(write) => {
             return codec_v3::decode(write.clone())
-                .is_none_or(|write| is_allowed_v3(&write.command, low_space, store));
+                .is_none_or(|write| is_allowed_v3(&write.command, accepted, store));
         }
         Body::Migration(MigrationStep { step: Some(Step::Import(_)) }) => return false,
         Body::Announce(_)
@@ -58,19 +70,22 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
         | Body::Migration(_) => return true,
     };
     let Some(command) = codec::decode(write) else { return true };
-    match low_space {
+    let is_delete = matches!(write.operation(), Operation::Delete | Operation::CompareAndDelete);
+    match accepted {
         _ if RaisedAlarm::owns(command.key()) => true,
-        LowSpace::Disk => matches!(write.operation(), Operation::Delete | Operation::CompareAndDelete),
-        LowSpace::Quota => !store.is_increased_by(&command),
+        Accepted::NoGrowth => !store.is_increased_by(&command),
+        Accepted::RenewalsAndDeletes => is_delete || store.is_renewal(&command),
+        Accepted::Deletes => is_delete,
     }
 }
 
 /// A transaction counts as its worst branch.
-fn is_allowed_v3(command: &Command, low_space: LowSpace, store: &Store) -> bool {
-    match (low_space, command) {
-        (LowSpace::Quota, _) => !store.is_increased_by_v3(command),
-        (LowSpace::Disk, Command::Txn(txn)) => !txn.any(&|op| matches!(op, Op::Put(_))),
-        (LowSpace::Disk, Command::Compact(_) | Command::Revoke(_)) => true,
-        (LowSpace::Disk, Command::Grant { .. } | Command::KeepAlive(_)) => false,
+fn is_allowed_v3(command: &Command, accepted: Accepted, store: &Store) -> bool {
+    match command {
+        _ if accepted == Accepted::NoGrowth => !store.is_increased_by_v3(command),
+        Command::Txn(txn) => !txn.any(&|op| matches!(op, Op::Put(_))),
+        Command::Compact(_) | Command::Revoke(_) => true,
+        Command::KeepAlive(_) => accepted == Accepted::RenewalsAndDeletes,
+        Command::Grant { .. } => false,
     }
 }

@@ -4,10 +4,11 @@
 pub(crate) mod capacity;
 
 use crate::proto::command::request::Body;
-use crate::proto::peer::LeaderStatus;
-use crate::replica::admission::capacity::{LowSpace, is_allowed};
+use crate::proto::peer::{LeaderStatus, SpaceLevel};
+use crate::replica::admission::capacity::{Accepted, LowSpace, is_allowed};
 use crate::replica::failure::Failure;
 use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
 use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,8 +16,12 @@ use std::collections::BTreeMap;
 /// What this member knows about free space and alarms.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The disk of this member is nearly full.
-    is_disk_low: bool,
+    /// The free space on the disk of this member.
+    own_level: SpaceLevel,
+    /// A commit needs another voter whose disk is exhausted. Updated with each tick.
+    is_quorum_exhausted: bool,
+    /// A running member refuses renewals whenever its leader reports low disk space. Updated with each tick.
+    has_older_member: bool,
     /// Members that reported low space, and for how many more ticks the report is valid.
     low_peers: BTreeMap<u64, usize>,
     /// Why the leader refuses writes, as it reported.
@@ -46,7 +51,28 @@ impl Admission {
             return None;
         }
         let low_space = self.low_space(node)?;
-        (!is_allowed(body, low_space, &state.store)).then_some(Failure::NoSpace(low_space))
+        let accepted = self.accepted(node, low_space);
+        (!is_allowed(body, accepted, &state.store)).then_some(Failure::NoSpace(low_space))
+    }
+
+    /// The writes that this member still accepts. Only the leader refuses renewals, because only it can stop
+    /// the clock.
+    pub(crate) fn accepted(&self, node: &RaftNode, low_space: LowSpace) -> Accepted {
+        match low_space {
+            LowSpace::Quota => Accepted::NoGrowth,
+            LowSpace::Disk if node.status().leads && self.is_exhausted() => Accepted::Deletes,
+            LowSpace::Disk => Accepted::RenewalsAndDeletes,
+        }
+    }
+
+    /// Whether this member, as the leader, has no disk space for renewals.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.own_level == SpaceLevel::Exhausted || self.is_quorum_exhausted
+    }
+
+    /// Whether this leader refuses renewals, or makes an older member refuse them.
+    pub(crate) fn blocks_renewals(&self, node: &RaftNode) -> bool {
+        self.is_exhausted() || (self.has_older_member && self.low_space(node) == Some(LowSpace::Disk))
     }
 
     /// Returns why writes that need space are refused now. A follower returns what its leader
@@ -56,7 +82,8 @@ impl Admission {
             return self.leader_low_space;
         }
         let has_space = |id| id == node.id() || !self.is_peer_low(id);
-        if self.is_disk_low || (!self.low_peers.is_empty() && !node.has_quorum_of(has_space)) {
+        let is_quorum_low = !self.low_peers.is_empty() && !node.has_quorum_of(has_space);
+        if self.is_disk_low() || is_quorum_low || self.is_quorum_exhausted {
             return Some(LowSpace::Disk);
         }
         let quota = node.config().quota_bytes;
@@ -83,12 +110,25 @@ impl Admission {
         self.cached_alarm.get().1
     }
 
-    pub(crate) fn set_disk_low(&mut self, is_low: bool) {
-        self.is_disk_low = is_low;
+    pub(crate) fn set_own_level(&mut self, level: SpaceLevel) {
+        self.own_level = level;
+    }
+
+    pub(crate) fn own_level(&self) -> SpaceLevel {
+        self.own_level
+    }
+
+    /// The free space of a member. One that does not report it may be near its reserve.
+    pub(crate) fn level_of(&self, node: &RaftNode, peers: &Peers, member: u64) -> SpaceLevel {
+        if member == node.id() {
+            return self.own_level;
+        }
+        let reported = peers.links().space_level(member).unwrap_or(SpaceLevel::Filling);
+        if self.is_peer_low(member) { reported.max(SpaceLevel::Low) } else { reported }
     }
 
     pub(crate) fn is_disk_low(&self) -> bool {
-        self.is_disk_low
+        self.own_level >= SpaceLevel::Low
     }
 
     pub(crate) fn is_peer_low(&self, peer: u64) -> bool {
@@ -97,7 +137,7 @@ impl Admission {
 
     /// Adds the decision of this leader to its status.
     pub(crate) fn report(&self, node: &RaftNode, status: &mut LeaderStatus) {
-        status.low_space = self.is_disk_low;
+        status.low_space = self.is_disk_low();
         status.refuses_writes = match self.low_space(node) {
             None => 0,
             Some(LowSpace::Disk) => 1,
@@ -134,7 +174,16 @@ impl Admission {
         self.has_leader_report = false;
     }
 
-    pub(crate) fn tick(&mut self, node: &RaftNode) {
+    pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers) {
+        // Followers keep track too, so that a new leader knows both from its start.
+        let links = peers.links();
+        let is_exhausted = |id: u64| links.space_level(id) == Some(SpaceLevel::Exhausted);
+        let can_store = |id: u64| id == node.id() || (links.report(id).is_some() && !is_exhausted(id));
+        self.is_quorum_exhausted =
+            node.voters().iter().any(|id| is_exhausted(*id)) && !node.has_quorum_of(can_store);
+        let is_older = |id: &u64| links.report(*id).is_some_and(|ping| ping.space_level.is_none());
+        self.has_older_member = node.state().members.keys().any(is_older);
+
         // Nobody reports during an election, and its winner needs the last reports.
         if node.status().leader != 0 {
             self.low_peers.retain(|_, ticks| {

@@ -63,9 +63,7 @@ impl Replica {
             return self.requests.begin_reads(&mut self.node, now);
         };
 
-        if let Some(lessor) = leader.lessor_mut() {
-            lessor.advance_clock(parts.node, now);
-        }
+        leader.advance_clock(&parts, now);
         if parts.membership.is_own_removal_committed() && !parts.node.is_transferring() {
             leader.handover().transfer(parts.node, parts.peers);
         }

@@ -2,6 +2,7 @@
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Announce, EnableVersion, MigrationStep, Write};
+use crate::proto::peer::SpaceLevel;
 use crate::replica::core::Replica;
 use crate::replica::effects::Token;
 use crate::replica::input::Input;
@@ -98,7 +99,7 @@ impl Replica {
             Input::Persisted { number } => self.on_persisted(now, number),
             Input::LogRead { peer, read } => self.on_log_read(peer, read),
             Input::DiskFull => self.log.on_disk_full(),
-            Input::DiskSpace { low } => self.set_disk_space(low),
+            Input::DiskSpace { level } => self.set_disk_space(level),
             Input::Compactable { upto } => self.on_compactable(upto),
 
             // The operator.
@@ -154,7 +155,7 @@ impl Replica {
             Input::Unreachable { peer } => self.on_unreachable(peer),
             Input::MessagesLost { peer } => self.node.report_unreachable(peer),
             Input::Connected { peer } => self.on_connected(peer),
-            Input::DiskSpace { low } => self.set_disk_space(low),
+            Input::DiskSpace { level } => self.set_disk_space(level),
             // Nothing else replaces the dropped keys. It is installed when the suspension ends.
             Input::Snapshot { message, state } if self.awaits_snapshot() => {
                 self.receive_snapshot(*message, state);
@@ -240,8 +241,11 @@ impl Replica {
         }
     }
 
-    fn set_disk_space(&mut self, is_low: bool) {
-        self.admission.set_disk_low(is_low);
+    fn set_disk_space(&mut self, level: SpaceLevel) {
+        if level == self.admission.own_level() {
+            return;
+        }
+        self.admission.set_own_level(level);
         if let Some(leader) = &mut self.leader {
             leader.handover().on_disk_space_changed();
         }

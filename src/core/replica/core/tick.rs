@@ -85,7 +85,7 @@ impl Replica {
 
     /// Watches the space and the speed of the disks, and reports those of this member.
     fn tick_disks(&mut self, now: Duration) {
-        self.admission.tick(&self.node);
+        self.admission.tick(&self.node, &self.peers);
         if let Some(leader) = &mut self.leader {
             leader.handover().hand_over_if_full(&mut self.node, &self.peers, &self.admission);
         }

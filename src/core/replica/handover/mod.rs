@@ -27,6 +27,7 @@ pub(crate) mod placement;
 mod races;
 mod transfer;
 
+use crate::proto::peer::SpaceLevel;
 use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
 use crate::replica::handover::placement::{Choice, HandoverReason, Placement, advantage};
@@ -123,16 +124,31 @@ impl Handover {
         true
     }
 
-    /// The free space on the disk of this leader fell below its reserve, or is sufficient again.
+    /// The free space on the disk of this leader has reached another level.
     pub(crate) fn on_disk_space_changed(&mut self) {
         self.low_space_ticks = LOW_SPACE_DELAY_TICKS;
     }
 
-    /// Hands over to a voter with space if the disk of this leader is nearly full. Runs with each tick.
+    /// Hands over to a voter with more space if the disk of this leader is nearly full. Runs with each tick.
     pub(crate) fn hand_over_if_full(&mut self, node: &mut RaftNode, peers: &Peers, admission: &Admission) {
         self.low_space_ticks = self.low_space_ticks.saturating_sub(1);
-        let is_due = admission.is_disk_low() && self.low_space_ticks == 0 && !node.is_transferring();
-        if is_due && self.transfer_to(node, peers, |id| !admission.is_peer_low(id)) {
+        if !admission.is_disk_low() || self.low_space_ticks > 0 || node.is_transferring() {
+            return;
+        }
+
+        // A program before 0.9.0 would expire the keys whose renewals it refuses. So it is the last choice,
+        // and only if it will accept writes.
+        let level = |id: u64| admission.level_of(node, peers, id).max(SpaceLevel::Filling);
+        let is_older = |id: u64| peers.links().space_level(id).is_none();
+        let quorum_has_space = node.has_quorum_of(|id| level(id) < SpaceLevel::Low);
+        let voters = node.voters().iter().copied();
+        let better =
+            voters.filter(|id| level(*id) < admission.own_level() && (quorum_has_space || !is_older(*id)));
+        let mut ranked: Vec<_> = better.map(|id| ((level(id), is_older(id)), id)).collect();
+        ranked.sort_unstable();
+
+        let mut equals = ranked.chunk_by(|one, other| one.0 == other.0);
+        if equals.any(|group| self.transfer_to(node, peers, |id| group.iter().any(|(_, it)| *it == id))) {
             self.low_space_ticks = LOW_SPACE_RETRY_TIMEOUTS.saturating_mul(node.election_ticks() as u32);
         }
     }

@@ -22,13 +22,14 @@ use crate::proto::peer::{Outlook, RequestNumbers};
 use crate::replica::handover::Handover;
 use crate::replica::leader::bootstrap::Bootstrap;
 use crate::replica::leader::parts::Parts;
-use crate::replica::leader::proposal_queue::{ProposalQueue, QUEUE_BYTES_MAX};
+use crate::replica::leader::proposal_queue::{ProposalQueue, QUEUE_BYTES_MAX, RENEWAL_ROOM_BYTES};
 use crate::replica::leader::propose::Proposer;
 use crate::replica::leader::proposed::Proposed;
 use crate::replica::membership::propose::{ChangeQueue, Next};
 use crate::replica::node::RaftNode;
 use crate::replica::replication::Replication;
 use crate::replica::ttl::lessor::Lessor;
+use crate::replica::ttl::renewals::is_urgent_request;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ impl Leader {
         }
     }
 
-    /// Queues the requests of a follower, unless the queue is full.
+    /// Queues the requests of a follower. A full queue takes only renewals, because their TTLs keep running.
     pub(crate) fn enqueue_forwarded(
         &mut self,
         parts: &mut Parts,
@@ -124,8 +125,11 @@ impl Leader {
         mut batch: Batch,
     ) {
         let version_max = parts.node.state().usable_version().min(parts.node.config().versions.newest);
-        if batch.version > version_max || self.queue.bytes() >= QUEUE_BYTES_MAX {
+        if batch.version > version_max || self.queue.bytes() >= QUEUE_BYTES_MAX + RENEWAL_ROOM_BYTES {
             return;
+        }
+        if self.queue.bytes() >= QUEUE_BYTES_MAX {
+            batch.requests.retain(is_urgent_request);
         }
         self.drop_refused(parts, now, from, &mut batch);
         if !batch.requests.is_empty() {
@@ -147,6 +151,13 @@ impl Leader {
 
     pub(crate) fn on_applied(&mut self, index: u64) {
         self.queue.on_applied(index);
+    }
+
+    /// Lets cluster time pass, unless the owners of keys cannot renew them.
+    pub(crate) fn advance_clock(&mut self, parts: &Parts, now: Duration) {
+        let Some(lessor) = &mut self.lessor else { return };
+        lessor.set_renewals_blocked(parts.admission.blocks_renewals(parts.node));
+        lessor.advance_clock(parts.node, bootstrap::is_pending(parts.node), now);
     }
 
     /// Proposes what is due: membership changes, requests and expiries.

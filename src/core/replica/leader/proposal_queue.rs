@@ -19,6 +19,9 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// forwarded them send them again.
 pub(crate) const QUEUE_BYTES_MAX: usize = 64 << 20;
 
+/// Further bytes that a full queue has for renewals.
+pub(crate) const RENEWAL_ROOM_BYTES: usize = QUEUE_BYTES_MAX / 4;
+
 /// Number of requests that wake the core while the disk is busy. Fewer requests can wait until the
 /// write is complete, because that wakes the core anyway.
 const WAKE_WHILE_DISK_BUSY: usize = 64;

@@ -6,7 +6,6 @@
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry};
-use crate::replica::admission::capacity::LowSpace;
 use crate::replica::failure::Failure;
 use crate::replica::leader::bootstrap::{self, Bootstrap};
 use crate::replica::leader::parts::Parts;
@@ -85,8 +84,7 @@ impl Proposer<'_, '_> {
 
     /// Renews the leases of a member's late keep-alives with an entry of this leader; see `ttl::early_acks`.
     pub(super) fn renew_late(&mut self, from: u64, mut late: Batch) {
-        let is_disk_full = self.parts.admission.low_space(self.parts.node) == Some(LowSpace::Disk);
-        if is_disk_full || self.alarm() == Some(AlarmKind::Corrupt) {
+        if self.parts.admission.is_exhausted() || self.alarm() == Some(AlarmKind::Corrupt) {
             return;
         }
         let leases = self.lessor.early_acks().select(self.parts.node.state(), &mut late);
@@ -187,10 +185,11 @@ impl Proposer<'_, '_> {
     /// Their clients get a timeout.
     fn drop_refused_by_alarm(&mut self, batches: &mut Vec<Batch>) {
         let Some(alarm) = self.alarm() else { return };
+        let store = &self.parts.node.state().store;
         for batch in batches.iter_mut() {
-            let refused = batch
-                .requests
-                .extract_if(.., |request| request.body.as_ref().is_some_and(|body| alarm.refuses(body)));
+            let refused = batch.requests.extract_if(.., |request| {
+                request.body.as_ref().is_some_and(|body| alarm.refuses(body, store))
+            });
             for request in refused {
                 self.parts.requests.on_refused(
                     self.parts.effects,

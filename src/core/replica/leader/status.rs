@@ -47,9 +47,9 @@ impl Leader {
     /// refuses, and reports their numbers to `from`. If the report is lost, `from` sends them again.
     pub(super) fn drop_refused(&mut self, parts: &mut Parts, now: Duration, from: u64, batch: &mut Batch) {
         let (node, state) = (&*parts.node, parts.node.state());
-        let (low_space, alarm) =
-            (parts.admission.low_space(node), self.proposed.alarm(node, parts.admission));
-        if low_space.is_none() && alarm.is_none() {
+        let accepted = parts.admission.low_space(node).map(|cause| parts.admission.accepted(node, cause));
+        let alarm = self.proposed.alarm(node, parts.admission);
+        if accepted.is_none() && alarm.is_none() {
             return;
         }
 
@@ -57,8 +57,8 @@ impl Leader {
         let mut refused_requests = Vec::new();
         batch.requests.retain(|request| {
             let fits = request.body.as_ref().is_none_or(|body| {
-                low_space.is_none_or(|low_space| is_allowed(body, low_space, &state.store))
-                    && !alarm.is_some_and(|alarm| alarm.refuses(body))
+                accepted.is_none_or(|accepted| is_allowed(body, accepted, &state.store))
+                    && !alarm.is_some_and(|alarm| alarm.refuses(body, &state.store))
             });
             if !fits && !state.sessions.has_applied(batch.session, request.number) {
                 refused_requests.push(request.number);

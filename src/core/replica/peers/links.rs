@@ -4,7 +4,7 @@
 //! so a member that gets too little processor time has long round trips too. These estimates choose
 //! leaders and windows. Safety never depends on them.
 
-use crate::proto::peer::{Ping, RoundTrip};
+use crate::proto::peer::{Ping, RoundTrip, SpaceLevel};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -124,6 +124,11 @@ impl Links {
     pub(crate) fn report(&self, peer: u64) -> Option<&Ping> {
         let (ping, tick) = self.peers.get(&peer)?.report.as_ref()?;
         (self.ticks - tick <= self.valid_ticks).then_some(ping)
+    }
+
+    /// The free space that a peer has reported recently.
+    pub(crate) fn space_level(&self, peer: u64) -> Option<SpaceLevel> {
+        self.report(peer).filter(|ping| ping.space_level.is_some()).map(Ping::space_level)
     }
 
     fn measured_by(&self, from: u64, to: u64) -> Option<Duration> {

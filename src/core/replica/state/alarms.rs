@@ -39,9 +39,11 @@ impl AlarmKind {
     }
 
     /// Whether this alarm refuses a request. As in etcd, members and users can still be changed.
-    pub(crate) fn refuses(self, body: &Body) -> bool {
+    pub(crate) fn refuses(self, body: &Body, store: &Store) -> bool {
         match body {
-            Body::Write(write) => codec::decode(write).is_some_and(|command| self.refuses_v2(&command)),
+            Body::Write(write) => {
+                codec::decode(write).is_some_and(|command| self.refuses_v2(&command, store))
+            }
             Body::WriteV3(write) => {
                 codec_v3::decode(write.clone()).is_some_and(|write| self.refuses_v3(&write.command))
             }
@@ -50,14 +52,11 @@ impl AlarmKind {
         }
     }
 
-    fn refuses_v2(self, command: &Command) -> bool {
+    fn refuses_v2(self, command: &Command, store: &Store) -> bool {
         match command {
             _ if RaisedAlarm::owns(command.key()) => false,
             Command::Delete { .. } | Command::CompareAndDelete { .. } => self == Self::Corrupt,
-            Command::Set { refresh, .. }
-            | Command::Update { refresh, .. }
-            | Command::CompareAndSwap { refresh, .. } => !refresh,
-            Command::Create { .. } | Command::CreateInOrder { .. } => true,
+            _ => !store.is_renewal(command),
         }
     }
 

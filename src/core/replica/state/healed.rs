@@ -37,6 +37,7 @@ impl fmt::Display for Healed {
             HealingReason::Stops | HealingReason::Leaves if is_promotion => "a voter stops",
             HealingReason::Declines if is_promotion => "a voter declines to vote",
             HealingReason::Silent if is_promotion => "a voter was silent too often",
+            HealingReason::LowSpace if is_promotion => "the disk of a voter is nearly full",
             HealingReason::Zones if self.kind == ChangeKind::Drop => {
                 "a machine of a missing zone needed its place"
             }
@@ -46,6 +47,7 @@ impl fmt::Display for Healed {
             HealingReason::Stops => "it stops",
             HealingReason::Leaves => "it leaves the cluster",
             HealingReason::Declines => "it declines to vote",
+            HealingReason::LowSpace => "its disk is nearly full",
             HealingReason::Zones => "one zone had too many of the votes",
             HealingReason::TooFewVoters => "the cluster had too few voters",
             HealingReason::TooManyVoters => "the cluster had too many voters",

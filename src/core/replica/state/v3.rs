@@ -46,7 +46,7 @@ mod tests {
     use crate::proto::command::request::Body;
     use crate::proto::command::{Batch, Entry, MigrationSource, MigrationStep, Request};
     use crate::replica::MemberInfo;
-    use crate::replica::admission::capacity::{LowSpace, is_allowed};
+    use crate::replica::admission::capacity::{Accepted, is_allowed};
     use crate::store::HistoryLimits;
     use crate::store::v3::{
         Command, Compare, KeyRange, Op, Put, Range, Relation, SortBy, Target, Txn, Write,
@@ -157,17 +157,18 @@ mod tests {
         let mut state = state(2);
         apply(&mut state, body(Command::Txn(Txn::of(put("old")))));
         for (command, expected) in [
-            (delete_or(vec![]), [true, true]),
-            (delete_or(vec![put("old")]), [true, false]),
-            (delete_or(vec![Op::Txn(Txn::of(put("new")))]), [false, false]),
-            (GRANT, [false, false]),
-            (Command::KeepAlive(1), [true, false]),
-            (Command::Revoke(1), [true, true]),
-            (Command::Compact(1), [true, true]),
+            (delete_or(vec![]), [true, true, true]),
+            (delete_or(vec![put("old")]), [true, false, false]),
+            (delete_or(vec![Op::Txn(Txn::of(put("new")))]), [false, false, false]),
+            (GRANT, [false, false, false]),
+            (Command::KeepAlive(1), [true, true, false]),
+            (Command::Revoke(1), [true, true, true]),
+            (Command::Compact(1), [true, true, true]),
         ] {
             let body = body(command);
             assert_eq!(
-                [LowSpace::Quota, LowSpace::Disk].map(|low| is_allowed(&body, low, &state.store)),
+                [Accepted::NoGrowth, Accepted::RenewalsAndDeletes, Accepted::Deletes]
+                    .map(|accepted| is_allowed(&body, accepted, &state.store)),
                 expected,
                 "{body:?}"
             );

@@ -32,6 +32,8 @@ pub(crate) struct Lessor {
     stalls: StallDetector,
     /// The clock is stopped until they have returned.
     machines: Option<AwaitedMachines>,
+    /// The cluster refuses renewals for lack of space. The clock is stopped meanwhile.
+    are_renewals_blocked: bool,
     /// There may have been an outage, and this leader has not restarted the TTLs yet.
     must_restart: bool,
     /// The index of the last entry that restarts them.
@@ -60,6 +62,7 @@ impl Lessor {
             early_acks: EarlyAcks::default(),
             stalls: StallDetector::new(node, now),
             machines,
+            are_renewals_blocked: false,
             must_restart,
             restart_index: 0,
             expiry_index: 0,
@@ -80,14 +83,22 @@ impl Lessor {
         self.clock.stamp(now)
     }
 
-    /// Lets the clock run on, as far as the applied entries allow.
-    pub(crate) fn advance_clock(&mut self, node: &RaftNode, now: Duration) {
+    /// Blocked renewals are an outage, even if other writes commit. The TTLs restart when it begins, and stay
+    /// whole until it ends.
+    pub(crate) fn set_renewals_blocked(&mut self, are_blocked: bool) {
+        self.must_restart |= are_blocked && !self.are_renewals_blocked;
+        self.are_renewals_blocked = are_blocked;
+    }
+
+    /// Lets the clock run on, as far as the applied entries allow. Renewals wait for a bootstrap, so the
+    /// clock does too.
+    pub(crate) fn advance_clock(&mut self, node: &RaftNode, is_bootstrapping: bool, now: Duration) {
         let awaited = self.shortest_ttl.awaited(node.state());
         self.clock.advance_limit(node.applied(), node.config().tick, awaited, now);
         for (renewed_at, ttl) in self.early_acks.unanswered() {
             self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
         }
-        if self.machines.is_some() {
+        if self.machines.is_some() || self.are_renewals_blocked || is_bootstrapping {
             self.clock.stop(now);
         }
     }

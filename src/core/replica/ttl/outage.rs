@@ -10,7 +10,8 @@
 //!
 //! The leader concludes that there was an outage if it has not heard a leader for [`OUTAGE_TIMEOUTS`] election
 //! timeouts before its election, or applies no entry for [`STALL_TIMEOUTS`]. It also assumes one if a voter
-//! cannot rule it out (`early_ack_note`).
+//! cannot rule it out (`early_ack_note`). A time in which renewals are refused for lack of disk space is an outage
+//! too, however short it is (`admission::capacity`).
 //!
 //! So the TTLs can also begin again after an ordinary election: if a voter has just started, if the new leader was
 //! cut off itself, or if the old one had open early acknowledgements. If the new leader was frozen during an

@@ -91,6 +91,8 @@ pub enum Bug {
     FoundingsAlike,
     /// Only the recovered member can show its recovery to the lost voters (Quorate 0.7.0).
     OnlySurvivorProves,
+    /// Nearly full disks make all members refuse renewals, but keys still expire (Quorate 0.8.0).
+    TimeRunsWithoutRenewals,
 }
 
 impl Bug {
@@ -102,6 +104,7 @@ impl Bug {
             Self::FlagActsAtEachStart => Some("a restart has split the cluster"),
             Self::FoundingsAlike => Some("the last copy of the acknowledged write"),
             Self::OnlySurvivorProves => Some("the lost voters have elected a leader"),
+            Self::TimeRunsWithoutRenewals => Some("a live service has expired"),
             _ => None,
         }
     }
@@ -150,6 +153,7 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::FlagActsAtEachStart,
     Bug::FoundingsAlike,
     Bug::OnlySurvivorProves,
+    Bug::TimeRunsWithoutRenewals,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -181,6 +185,9 @@ impl Options {
                 // Each third seed has no random faults.
                 let calm = self.with_errors(3 * seed);
                 Self { errors: calm.errors.map(|it| Errors { first: Error::LosesQuorum, ..it }), ..calm }
+            }
+            Bug::TimeRunsWithoutRenewals => {
+                Self { shortage_every_ms: 10_000, has_older_followers: false, ..self }
             }
             _ => self,
         };

@@ -85,6 +85,8 @@ pub struct Disk {
     pub full_until: u64,
     /// Space is low until this time.
     pub low_space_until: u64,
+    /// Until then, a disk with low space has too little even for renewals.
+    pub exhausted_until: u64,
     /// With `Bug::FsyncErrorIgnored`: the log and checkpoints that a crash leaves after a failed
     /// sync.
     actual: Option<(Log, Vec<State>)>,
@@ -121,6 +123,7 @@ impl Disk {
             next_sync_fails: false,
             full_until: 0,
             low_space_until: 0,
+            exhausted_until: 0,
             actual: None,
             first_membership: membership_of(state),
             bug,
@@ -164,7 +167,7 @@ impl Disk {
     /// Ends all faults. Pending writes complete soon.
     pub fn heal(&mut self, now: u64) {
         (self.slow_until, self.hangs_until, self.next_sync_fails) = (0, 0, false);
-        (self.full_until, self.low_space_until) = (0, 0);
+        (self.full_until, self.low_space_until, self.exhausted_until) = (0, 0, 0);
         for (due, _) in &mut self.queue {
             *due = (*due).min(now + 10);
         }

@@ -79,6 +79,7 @@ fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
     } else if sicknesses {
         world.run_sicknesses();
     } else {
+        world.start_services();
         world.run_faults(RUN_MS);
         world.heal_majority();
     }

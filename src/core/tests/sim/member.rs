@@ -5,7 +5,7 @@ use crate::disk::{Copy, Disk};
 use quorate_core::proto::command::{Operation, request::Body};
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{
-    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State, Survivors,
+    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, SpaceLevel, State, Survivors,
 };
 use quorate_core::store::Store;
 use raft::eraftpb::{ConfState, Message};
@@ -53,8 +53,8 @@ pub struct Member {
     /// The replicated state contains this member's name and incarnation.
     pub announced: bool,
     pub announcing: bool,
-    /// The core was informed that free space is low.
-    pub low_space: bool,
+    /// The free space of which the core was last informed.
+    pub space_level: SpaceLevel,
     /// Members whose identity this one has verified, each with the run of its process.
     pub authenticated: BTreeSet<(u64, u64)>,
     /// The running survey of the other members: when it ends, and the reports received so far.
@@ -111,7 +111,7 @@ impl Member {
             incarnation: id,
             announced: false,
             announcing: false,
-            low_space: false,
+            space_level: SpaceLevel::Ample,
             authenticated: BTreeSet::new(),
             survey: None,
             late_surveys: vec![],

@@ -87,7 +87,8 @@ impl Network {
         }
     }
 
-    pub fn send(&mut self, now: u64, packet: Packet, rng: &mut ChaCha8Rng) {
+    /// Returns false if a random fault loses the packet, or holds it back.
+    pub fn send(&mut self, now: u64, packet: Packet, rng: &mut ChaCha8Rng) -> bool {
         let Packet { from, to, mut wire } = packet;
         let cut = self.cut.contains(&(from, to));
         let lost = cut || (rng.random_range(0..100) < self.loss_percent && matches!(wire, Wire::Frame(..)));
@@ -99,7 +100,7 @@ impl Network {
             } else if noticed {
                 self.put(at, Packet { from: to, to: from, wire: Wire::Unreachable });
             }
-            return;
+            return false;
         }
         if let Some(path) = self.paths.get_mut(&(from, to))
             && let Wire::Frame(mut data) = wire
@@ -121,7 +122,7 @@ impl Network {
                     Passage::Blocked => {}
                 }
             }
-            return;
+            return true;
         }
         let straggler = rng.random_range(0..100) < self.straggler_percent;
         let at = now + rng.random_range(1..=if straggler { STRAGGLER_MS } else { self.delay_ms });
@@ -145,6 +146,7 @@ impl Network {
             }
         }
         self.put(at, Packet { from, to, wire });
+        !straggler
     }
 
     fn note_duplicated(&mut self, forwarded: &[Batch]) {

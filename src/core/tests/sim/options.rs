@@ -74,6 +74,10 @@ pub struct Options {
     pub abandon_percent: u32,
     /// Average time between two refused connections to a member that runs; 0 means never.
     pub false_refusal_every_ms: u64,
+    /// Average time between two periods in which several disks fill up; 0 means never.
+    pub shortage_every_ms: u64,
+    /// Every second member treats low disk space as 0.8.0 does, see `world::services`.
+    pub has_older_followers: bool,
     /// Maximum time to build the state of a snapshot, see `world::memory`. With 0, no member drops its keys.
     pub load_ms: u64,
     /// Average time between two periods in which a member holds entries; 0 means never.
@@ -227,6 +231,8 @@ impl Options {
             abandon_percent: pick(&[0, 5, 30]) as u32,
             false_refusal_every_ms: pick(&[0, 0, 500, 3_000]),
             read_failure_percent: pick(&[0, 0, 10]) as u32,
+            shortage_every_ms: pick(&[0, 0, 0, 10_000]),
+            has_older_followers: pick(&[0, 0, 1]) == 1,
             load_ms: 0,
             hold_every_ms: 0,
             replace_every_ms: 0,

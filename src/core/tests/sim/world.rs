@@ -27,6 +27,7 @@ mod overload;
 mod phases;
 mod recovery;
 mod scaling_group;
+mod services;
 mod sickness;
 mod slow_network;
 mod stalls;
@@ -72,6 +73,7 @@ pub struct World {
     clients: Clients,
     v3: v3::V3,
     patients: sickness::Patients,
+    services: services::Services,
     watchers: Vec<Watcher>,
     invariants: Invariants,
     coverage: Coverage,
@@ -135,6 +137,7 @@ impl World {
             clients: Clients::new(&options),
             v3: v3::V3::new(&options),
             patients: sickness::Patients::default(),
+            services: services::Services::default(),
             watchers: (0..WATCHERS).map(|_| Watcher::new()).collect(),
             invariants: Invariants::new(TimesToLive::new(drift, late_ms_max(&options))),
             coverage: Coverage::default(),
@@ -226,6 +229,7 @@ impl World {
             }
         }
         self.run_v3_clients();
+        self.run_services();
         self.send_client_requests();
         for at in 0..self.members.len() {
             let member = &self.members[at];

@@ -3,6 +3,7 @@
 use super::net::Net;
 use super::*;
 use crate::proto::command::Batch;
+use crate::replica::SpaceLevel;
 use crate::replica::peers::Peers;
 use crate::store::{Command, Key};
 use bytes::Bytes;
@@ -29,7 +30,7 @@ fn low_space(member: &Replica) -> Option<LowSpace> {
 }
 
 fn set_low(net: &mut Net, id: u64, low: bool) {
-    net.step(id, Input::DiskSpace { low });
+    net.step(id, Input::DiskSpace { level: if low { SpaceLevel::Low } else { SpaceLevel::Ample } });
 }
 
 const NO_DISK: Result<(), Failure> = Err(Failure::NoSpace(LowSpace::Disk));

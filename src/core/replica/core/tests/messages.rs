@@ -497,7 +497,7 @@ fn renewals_share_an_entry_after_a_delay_or_with_another_write() {
     let effects = net.members.get_mut(&leader).unwrap().flush(net.now).unwrap();
     assert_eq!(effects.wake_at, Some(net.now + RENEWAL_INTERVAL));
     net.now += RENEWAL_INTERVAL;
-    net.step(leader, Input::DiskSpace { low: false });
+    net.step(leader, Input::DiskSpace { level: crate::replica::SpaceLevel::Ample });
     assert_eq!(entries(&net), before + 3);
     net.step(leader, set(Some(60_000)));
     assert_eq!(entries(&net), before + 3);

@@ -72,7 +72,7 @@ fn a_compaction_waits_for_a_follower_unless_it_is_stuck_or_silent_or_space_is_lo
         |net, _| net.cut.clear(),
         |net, _| fill(net, 3),
         |net, _| net.run(100),
-        |net, leader| net.step(leader, Input::DiskSpace { low: true }),
+        |net, leader| net.step(leader, Input::DiskSpace { level: crate::replica::SpaceLevel::Low }),
     ];
     for (row, end) in endings.into_iter().enumerate() {
         let mut net = Net::founded(1..=3);

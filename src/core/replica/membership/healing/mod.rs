@@ -177,6 +177,7 @@ impl Healer {
                 contact,
                 flaps: record.flaps(),
                 disk,
+                space: admission.level_of(node, peers, *id),
                 fitness,
             }
         });

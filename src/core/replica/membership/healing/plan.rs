@@ -12,9 +12,12 @@
 //! - A member that has fallen silent three times *flaps*. For ten vote delays, it votes only if no steady standby can.
 //! - A silent standby is dropped after the vote delay if the cluster is full, or if a living member has its name or
 //!   address.
+//!
+//! A voter with low disk space gives its vote to a standby whose space is two levels better. With a smaller
+//! difference, the votes would circle while all disks are near their reserve.
 
 use crate::proto::command::{ChangeKind, HealingReason};
-use crate::proto::peer::{Outlook, Safety};
+use crate::proto::peer::{Outlook, Safety, SpaceLevel};
 use crate::replica::state::healing::Healing;
 use crate::replica::state::members::MemberInfo;
 use std::cmp::Reverse;
@@ -34,6 +37,7 @@ pub(super) struct Seat<'a> {
     /// It has been absent several times recently.
     pub(super) flaps: bool,
     pub(super) disk: Disk,
+    pub(super) space: SpaceLevel,
     pub(super) fitness: Fitness,
 }
 
@@ -101,6 +105,11 @@ impl Seat<'_> {
         self.info.peer_urls.iter().any(|url| other.info.peer_urls.contains(url))
     }
 
+    /// The level of a disk that is below its reserve.
+    fn shortage(&self) -> Option<SpaceLevel> {
+        (self.space >= SpaceLevel::Low).then_some(self.space)
+    }
+
     /// Whether the member answers, and stores entries.
     fn works(&self) -> bool {
         !self.is_quiet() && self.disk == Disk::Stores
@@ -147,6 +156,7 @@ impl<'a> Cluster<'a> {
             .or_else(|| self.fill_vacancy())
             .or_else(|| self.replace_silent())
             .or_else(|| self.replace_departing())
+            .or_else(|| self.replace_low_on_space())
             .or_else(|| self.drop_standby())
             .or_else(|| self.improve_voters())
     }
@@ -224,18 +234,32 @@ impl<'a> Cluster<'a> {
 
     /// The number of voters in the zone of a member that want to keep their vote; 0 if it names no zone.
     fn votes_in_zone(&self, seat: &Seat) -> usize {
-        let staying = self
-            .voters()
-            .filter(|voter| voter.departure().is_none() && !voter.info.description.declines_vote);
+        let staying = self.voters().filter(|voter| {
+            voter.departure().is_none() && !voter.info.description.declines_vote && voter.shortage().is_none()
+        });
         staying.filter(|voter| !seat.zone().is_empty() && voter.zone() == seat.zone()).count()
     }
 
     /// The standby that should get the next vote.
     fn successor(&self) -> Option<&Seat<'a>> {
-        let ready = self.seats.iter().filter(|seat| seat.is_ready());
+        self.successor_with(SpaceLevel::Filling)
+    }
+
+    /// The same among the standbys whose disks are at most at this level.
+    fn successor_with(&self, space: SpaceLevel) -> Option<&Seat<'a>> {
+        let ready = self.seats.iter().filter(|seat| seat.is_ready() && seat.space <= space);
         ready.min_by_key(|seat| {
-            (seat.contact != Contact::Stable, seat.flaps, self.votes_in_zone(seat), seat.zone().is_empty())
+            let zone = (self.votes_in_zone(seat), seat.zone().is_empty());
+            (seat.contact != Contact::Stable, seat.flaps, zone, seat.space)
         })
+    }
+
+    /// The successor for a vote transfer that can wait until all voters work.
+    fn optional_successor(&self, space: SpaceLevel) -> Option<&Seat<'a>> {
+        let are_voters_well =
+            self.voters().all(Seat::stays) && self.voters().count() == self.intended_voters();
+        self.successor_with(space)
+            .filter(|seat| are_voters_well && seat.contact == Contact::Stable && !seat.flaps)
     }
 
     fn stable_successor(&self) -> Option<&Seat<'a>> {
@@ -252,6 +276,7 @@ impl<'a> Cluster<'a> {
             (
                 problems,
                 voter.info.description.declines_vote,
+                voter.shortage(),
                 voter.flaps,
                 self.votes_in_zone(voter),
                 voter.id != self.leader,
@@ -264,6 +289,7 @@ impl<'a> Cluster<'a> {
         // A working voter does not make room for a learner that may never start.
         let reason = match worst {
             voter if voter.info.description.declines_vote => HealingReason::Declines,
+            voter if voter.shortage().is_some() => HealingReason::LowSpace,
             voter if voter.flaps => HealingReason::Silent,
             _ => HealingReason::TooManyVoters,
         };
@@ -299,6 +325,12 @@ impl<'a> Cluster<'a> {
         (self.voters().count() > 1).then(|| Step::demote(voter, HealingReason::Leaves))
     }
 
+    fn replace_low_on_space(&self) -> Option<Step> {
+        let worst = self.voters().filter_map(Seat::shortage).max()?;
+        let needed = if worst == SpaceLevel::Exhausted { SpaceLevel::Filling } else { SpaceLevel::Ample };
+        Some(Step::promote(self.optional_successor(needed)?, HealingReason::LowSpace))
+    }
+
     fn drop_standby(&self) -> Option<Step> {
         let spares = self.seats.iter().filter(|seat| seat.info.is_spare());
         let droppable = spares.filter_map(|seat| Some((seat, self.reason_to_drop(seat)?)));
@@ -323,13 +355,15 @@ impl<'a> Cluster<'a> {
 
     /// Begins a vote transfer that can wait until all voters are well.
     fn improve_voters(&self) -> Option<Step> {
-        if !self.voters().all(Seat::stays) || self.voters().count() != self.intended_voters() {
-            return None;
-        }
-        let successor = self.stable_successor().filter(|seat| !seat.flaps)?;
         if self.voters().any(|voter| voter.info.description.declines_vote) {
-            return Some(Step::promote(successor, HealingReason::Declines));
+            return Some(Step::promote(
+                self.optional_successor(SpaceLevel::Filling)?,
+                HealingReason::Declines,
+            ));
         }
+
+        // A member that has lost its vote for lack of space must not get it back while it is near its reserve.
+        let successor = self.optional_successor(self.voters().map(|voter| voter.space).min()?)?;
         if self.voters().any(|voter| voter.flaps) {
             return Some(Step::promote(successor, HealingReason::Silent));
         }

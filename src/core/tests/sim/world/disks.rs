@@ -4,7 +4,7 @@ use super::World;
 use crate::bugs::Bug;
 use crate::disk::Job;
 use crate::invariants::stored;
-use quorate_core::replica::{Input, LogRead, LogWrite};
+use quorate_core::replica::{Input, LogRead, LogWrite, SpaceLevel};
 use rand::RngExt as _;
 
 /// Factor for the latency of a slow disk.
@@ -128,13 +128,19 @@ impl World {
         }
     }
 
-    /// Informs the core when free space becomes low or sufficient.
+    /// Informs the core when the free space reaches another level.
     pub(super) fn look_at_space(&mut self, at: usize) {
+        let stops_clock = !self.has_bug(Bug::TimeRunsWithoutRenewals);
         let member = &mut self.members[at];
-        let short = member.disk.low_space_until > self.now;
-        if member.low_space != short {
-            member.low_space = short;
-            self.input(at, Input::DiskSpace { low: short });
+        let level = if member.disk.low_space_until <= self.now {
+            SpaceLevel::Ample
+        } else if member.disk.exhausted_until.max(member.disk.full_until) > self.now && stops_clock {
+            SpaceLevel::Exhausted
+        } else {
+            SpaceLevel::Low
+        };
+        if std::mem::replace(&mut member.space_level, level) != level {
+            self.input(at, Input::DiskSpace { level });
         }
     }
 }

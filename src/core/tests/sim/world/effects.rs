@@ -54,6 +54,7 @@ impl World {
             }
             self.observe(at, effects.events());
             self.observe_v3(at, &effects.revisions);
+            self.observe_services(at, effects.events());
             if self.execute_all(at, effects).is_none() || !self.members[at].dirty {
                 return;
             }
@@ -167,6 +168,7 @@ impl World {
                 if self.is_faulty(at) {
                     outgoing.leader_status = self.false_status(at, to).or(outgoing.leader_status);
                 }
+                self.hide_space_level(at, &mut outgoing);
                 self.send(at, to, Wire::Frame(Box::new(outgoing)));
             }
             Effect::Write(write) => self.queue_write(at, write),
@@ -252,6 +254,7 @@ impl World {
 
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
         self.answer_v3(at, &reply);
+        self.answer_service(at, &reply);
         self.patients.answer(&reply);
         let Member { replica: Some(replica), view, .. } = &self.members[at] else { return };
         if self.is_inspected(at) {
@@ -283,7 +286,10 @@ impl World {
             self.invariants.promises.sent(frame, member.incarnation, &member.disk);
             self.invariants.confirmations.sent(self.now, member.id, frame);
         }
+        let has_requests = matches!(&wire, Wire::Frame(frame) if !frame.forwarded.is_empty());
         let packet = Packet { from: member.id, to, wire };
-        self.network.send(self.now, packet, &mut self.rng);
+        if !self.network.send(self.now, packet, &mut self.rng) && has_requests {
+            self.note_lost_requests(at);
+        }
     }
 }

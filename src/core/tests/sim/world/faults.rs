@@ -13,6 +13,8 @@ const OPERATOR_STOPS_MS: u64 = 10_000;
 const SLOW_MS: Range<u64> = 100..5_000;
 const HANG_MS: Range<u64> = 200..9_000;
 pub(super) const SPACE_MS: Range<u64> = 100..5_000;
+/// Often longer than the TTL of a service.
+const SHORTAGE_MS: Range<u64> = 500..12_000;
 
 /// Time of the next fault of each kind.
 #[derive(Default)]
@@ -31,6 +33,7 @@ pub(super) struct Faults {
     hang: u64,
     false_refusal: u64,
     fleet: u64,
+    shortage: u64,
 }
 
 impl Faults {
@@ -50,6 +53,7 @@ impl Faults {
             self.hang,
             self.false_refusal,
             self.fleet,
+            self.shortage,
         ];
         all.into_iter().min().unwrap_or(u64::MAX)
     }
@@ -142,6 +146,25 @@ impl World {
         self.faults.fleet = next.min(end);
         if is_due {
             self.change_fleet();
+        }
+        let (is_due, next) = self.due(self.faults.shortage, options.shortage_every_ms);
+        self.faults.shortage = next.min(end);
+        if is_due {
+            self.fill_disks();
+        }
+    }
+
+    /// Machines from one image fill up together: most disks fall below their reserve, and some much further.
+    fn fill_disks(&mut self) {
+        let until = self.now + self.rng.random_range(SHORTAGE_MS);
+        let exhausted_percent = [0, 50, 100][self.rng.random_range(0..3)];
+        for member in &mut self.members {
+            if self.rng.random_range(0..4) > 0 {
+                member.disk.low_space_until = until;
+                if self.rng.random_range(0..100) < exhausted_percent {
+                    member.disk.exhausted_until = until;
+                }
+            }
         }
     }
 

@@ -138,7 +138,7 @@ impl World {
         member.crash_at = None;
         member.dirty = false;
         (member.announcing, member.announced) = (false, false);
-        member.low_space = false;
+        member.space_level = quorate_core::replica::SpaceLevel::Ample;
         member.inputs.clear();
         member.log_reads.clear();
         member.authenticated.clear();

@@ -22,7 +22,8 @@ struct Service {
 
 impl World {
     pub(super) fn run_outages(&mut self) {
-        let outages: [fn(&mut Self); 3] = [Self::quorum_restarts, Self::all_are_cut_off, Self::disks_hang];
+        let outages: [fn(&mut Self); 4] =
+            [Self::quorum_restarts, Self::all_are_cut_off, Self::disks_hang, Self::disks_are_exhausted];
         for (number, outage) in (0..).zip(outages) {
             let service = self.register(number);
             self.live_for(TTL_MS * 2 / 3);
@@ -40,7 +41,7 @@ impl World {
             );
         }
 
-        let service = self.register(3);
+        let service = self.register(4);
         for _ in 0..7 {
             let outage = outages[self.rng.random_range(0..outages.len())];
             outage(self);
@@ -50,7 +51,7 @@ impl World {
         assert_eq!(self.has(&service), [false; 2], "repeated outages keep a dead service");
 
         self.live_for(TTL_MS);
-        let service = self.register(4);
+        let service = self.register(5);
         self.live_for(TTL_MS * 2 / 3);
         let (leader, killed) = (self.leader(), self.now);
         self.stop(leader, killed + TTL_MS, false);
@@ -112,6 +113,15 @@ impl World {
         }
         self.live_for(OUTAGE_MS);
         self.network.heal(self.now, &mut self.rng);
+    }
+
+    /// Deletes and expiries would still commit.
+    fn disks_are_exhausted(&mut self) {
+        for member in &mut self.members {
+            let until = self.now + OUTAGE_MS;
+            (member.disk.low_space_until, member.disk.exhausted_until) = (until, until);
+        }
+        self.live_for(OUTAGE_MS);
     }
 
     /// The write of another client is the first to wait.

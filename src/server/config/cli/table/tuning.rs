@@ -136,7 +136,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         "64 MiB, at most a tenth of the disk",
         "quorate",
-        "Refuse writes if less disk space is free. Deletes, reads and watches still work",
+        "Refuse writes if less disk space is free. Renewals, deletes, reads and watches still work",
         |d, v| {
             d.config.disk_reserve_bytes = Some(size(v)?);
             Ok(())
