@@ -23,7 +23,7 @@ impl EtcdVersion {
     pub(crate) const V2: Self = Self { server: "2.3.8", cluster: "2.3.0" };
     /// kubeadm accepts no older one.
     const V3: Self = Self { server: "3.5.24", cluster: "3.5.0" };
-    /// That of the edition for etcd 3. The tests compare the v3 API with it.
+    /// The version in `Status`, and of the edition for etcd 3. The tests compare the v3 API with it.
     pub const EDITION: Self = Self { server: "3.7.5", cluster: "3.7.0" };
 }
 

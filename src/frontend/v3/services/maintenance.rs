@@ -3,6 +3,7 @@
 use super::cluster::wait_until;
 use crate::auth::GUEST;
 use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::config::EtcdVersion;
 use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
@@ -27,7 +28,8 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
     });
     // etcdctl divides by the size.
     let size = summary.memory_bytes.max(1).cast_signed();
-    let version = call.app.config.v3_version();
+    // Clients refuse versions that they find too old, but none chooses its API by this one.
+    let version = EtcdVersion::EDITION;
     // An entry of etcd has one write at most. So scripts take its index for an upper bound of the revision.
     let index_min = if call.app.config.is_etcd3 { summary.revision.unsigned_abs() } else { 0 };
     Ok(pb::StatusResponse {

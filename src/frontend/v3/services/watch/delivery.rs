@@ -21,7 +21,7 @@ pub(super) fn response(call: &Call, watch_id: i64, revision: i64) -> WatchRespon
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Options {
-    puts: bool,
+    pub(super) puts: bool,
     deletes: bool,
     prev_kv: bool,
     /// The compacted revision when the watch began. As in etcd, its events have no `prev_kv`.

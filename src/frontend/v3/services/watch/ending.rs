@@ -8,8 +8,8 @@
 use super::delivery::{Delivery, response};
 use crate::frontend::v3::call::Call;
 use crate::proto::v3::etcdserverpb::WatchResponse;
-use crate::store::Store;
 use crate::store::v3::KeyRange;
+use crate::store::{Node, Store};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -39,6 +39,18 @@ impl Resumption {
             revision.held_bytes() > SEARCHED_BYTES_MAX || revision.events(keys).next().is_some()
         });
         Self { told: present - 1, told_min: if may_repeat { present } else { 0 }, takes_progress }
+    }
+
+    /// Whether the present state of a key proves that its watch has had no event since the last one it was told.
+    ///
+    /// A client's compaction, a restore and a recovery all raise the compacted revision. Clients rely on the
+    /// error in these cases, so only revisions that a member has dropped by itself can be skipped.
+    pub(super) fn has_missed_nothing(self, store: &Store, key: &[u8], takes_puts: bool) -> bool {
+        let next = self.told.max(self.told_min) + 1;
+        let is_unchanged = |node: &Node| {
+            if takes_puts { node.mod_revision() < next } else { node.create_revision() <= next }
+        };
+        store.compacted() <= next && store.pair(key).is_some_and(is_unchanged)
     }
 
     /// Whether the watch can continue at another member, if this one has the revisions `oldest` to `newest`.

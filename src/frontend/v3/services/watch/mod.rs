@@ -90,8 +90,8 @@ struct Session {
 
 struct Watch {
     options: Options,
-    /// Whether the request had no `range_end`.
-    is_single: bool,
+    /// The key, if the request had no `range_end`.
+    single_key: Option<Bytes>,
     /// Whether it got no event since the last tick of the progress timer.
     is_idle: bool,
     resumption: Resumption,
@@ -102,7 +102,7 @@ struct Watch {
 impl Watch {
     /// Whether its user still has the right to its keys.
     fn may_read(&mut self, member: &Handle, keys: &KeyRange) -> bool {
-        let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
+        let end = if self.single_key.is_some() { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
         self.permit.still(member, |permit| permit.allows_range(Access::Read, keys.start(), end))
     }
 }
@@ -225,7 +225,8 @@ impl Session {
         self.call.observed.key(&key);
         let is_allowed = |permit: &Permit| permit.allows_range(Access::Read, &key, &range_end);
         let (view, permit) = self.call.read(Consistency::Local, &is_allowed).await?;
-        let (is_single, key_bytes) = (range_end.is_empty(), 2 * key.len() + range_end.len());
+        let (single_key, key_bytes) =
+            (range_end.is_empty().then(|| key.clone()), 2 * key.len() + range_end.len());
         let keys = KeyRange::new(key, range_end);
         if keys.is_empty() {
             return Ok(self.refusal("mvcc: watcher range is empty"));
@@ -241,7 +242,7 @@ impl Session {
         let options = Options::of(request, view.store.revisions().counters().compacted);
         let permit = permit.into();
         self.watches
-            .insert(id, Watch { options, is_single, is_idle: true, resumption, permit, _counted: counted });
+            .insert(id, Watch { options, single_key, is_idle: true, resumption, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
 
@@ -274,6 +275,16 @@ impl Session {
         Some(WatchResponse { header: self.call.header(0), compact_revision, ..response })
     }
 
+    /// Lets a watch of one key skip the revisions that this member has dropped, if it has missed nothing.
+    fn continue_if_unchanged(&mut self, id: i64) -> bool {
+        let Some(Watch { single_key: Some(key), resumption, options, .. }) = self.watches.get(&id) else {
+            return false;
+        };
+        let Some(view) = self.call.app.member.try_read() else { return false };
+        resumption.has_missed_nothing(&view.store, key, options.puts)
+            && self.items.add(&view.store, id, KeyRange::single(key.clone()), 0)
+    }
+
     fn notify_idle_watches(&mut self) {
         let revision = self.call.app.member.summary().revision;
         for (id, watch) in &mut self.watches {
@@ -293,6 +304,7 @@ impl Session {
                 self.watches.values_mut().for_each(|watch| watch.resumption.told = revision);
                 Some(response(&self.call, NO_ID, revision))
             }
+            WatchItem::Compacted { id, .. } if self.continue_if_unchanged(id) => None,
             WatchItem::Compacted { id, oldest } => self.cancel_as_compacted(id, oldest),
             WatchItem::Events { id, batch } => {
                 let has_others = self.watches.len() > 1;
