@@ -2,14 +2,15 @@
 
 import contextlib
 import errno
+import os
 import statistics
 import subprocess
 import time
 
-from checking import QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import MOUNTS, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from checks_members import add
 from cluster import can_write, request
-from disks import DISK_MIB, FaultyDisk, faulty_cluster, fill, free_disk, free_mib, give_own_disk
+from disks import DISK_MIB, MIB, FaultyDisk, faulty_cluster, fill, free_disk, free_mib, give_own_disk, mount
 from operating import metric
 
 # With less free space, the disk is "nearly full".
@@ -108,7 +109,7 @@ def full_leader(ctx):
 
 @check("disk-full-of-all-members", timeout=120)
 def all_full(ctx):
-    """Members reject writes before the disks are full. Reads, watches, deletes and expiry still work."""
+    """Members reject writes before the disks are full. Reads, watches, renewals, deletes and expiry still work."""
     from watching import Waiter
 
     members = disk_cluster(ctx)
@@ -123,6 +124,7 @@ def all_full(ctx):
         eventually(lambda member=member: not can_write(member, "/refused"), 5, f"{member.name} rejects writes")
         expect_no_space(ctx, member, "/refused")
         expect_no_space(ctx, member, "/announce/web")
+        ctx.put(member, "/announce/web", "10.0.0.7:80", ttl=600)
         expect_equal(ctx.get(member, "/announce/web").node["value"], "10.0.0.7:80", f"a key read on {member.name}")
         # The leader rejects the writes. Its next heartbeat informs the others.
         eventually(lambda member=member: "WRITESREFUSED" in health(ctx, member), 1, f"{member.name} reports the rejected writes")
@@ -193,6 +195,48 @@ def full_single(ctx):
     expect_no_space(ctx, member, "/refused")
     free_disk(member)
     eventually(lambda: can_write(member, "/after"), 10, "writes succeed again")
+
+
+@check("disk-full-xfs", timeout=120, needs=[MOUNTS])
+def full_xfs(ctx):
+    """A full XFS refuses even an empty file. The member still starts after a torn write, and serves reads."""
+    (member,) = ctx.static_cluster(size=1, start=False)
+    image = ctx.dir / "xfs.image"
+    with open(image, "wb") as file:
+        file.truncate(300 * MIB)
+    subprocess.run(["mkfs.xfs", "-q", image], check=True)
+    mount(ctx, member, "-o", "loop", image)
+    ctx.wait_healthy([member.start()])
+    ctx.put(member, "/announce/web", "10.0.0.7:80")
+    member.kill()
+    with open(max((member.data / "member/log").glob("*.rewrite")), "ab") as file:
+        file.write(b"torn")
+
+    with open(member.data / "ballast", "wb", buffering=0) as file:
+        for size in (MIB, 4096):
+            with contextlib.suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), file.seek(0, os.SEEK_END), size)
+    with contextlib.suppress(OSError):
+        for number in range(100_000):
+            (member.data / f"empty{number}").touch()
+        expect(False, "the disk still takes empty files")
+    member.start()
+    eventually(lambda: expect(member.alive, "the member has ended") or reads(member, "/announce/web"), 30, "a read")
+    for path in [member.data / "ballast", *member.data.glob("empty*")]:
+        path.unlink()
+    eventually(lambda: can_write(member, "/after"), 30, "writes succeed again")
+
+
+@check("disk-without-a-size")
+def without_size(ctx):
+    (member,) = ctx.static_cluster(size=1, start=False, extra=("-disk-reserve-bytes", "1000000"))
+    mount(ctx, member, "-t", "ramfs", "ramfs")
+    ctx.wait_healthy([member.start()])
+    for number in range(3):
+        ctx.put(member, f"/key{number}", "v" * 10_000)
+    expect_equal(ctx.http("GET", f"{member.url}/v2/status").json["freeDiskBytes"], None, "the free space")
+    expect_equal(metric(member.url, "quorate_disk_free_bytes"), float("inf"), "the metric of the free space")
 
 
 @check("quota-of-the-keyspace", timeout=60)

@@ -18,8 +18,12 @@ HANGS = 600_000
 
 def give_own_disk(ctx, member, mib=DISK_MIB):
     """Mounts a small file system as the member's data directory."""
+    mount(ctx, member, "-t", "tmpfs", "-o", f"size={mib}m,mode=700", "tmpfs")
+
+
+def mount(ctx, member, *source):
     member.data.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m,mode=700", "tmpfs", member.data], check=True)
+    subprocess.run(["mount", *source, member.data], check=True)
     ctx.cleanups.append(lambda: subprocess.run(["umount", "--lazy", member.data], check=False))
 
 
