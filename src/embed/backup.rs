@@ -3,6 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use crate::member::Consistency;
+use crate::system::named_file::STDOUT;
 use crate::text::setting::Audience;
 use crate::transfer::backup::{BackupError, BackupFile, Source};
 use futures_util::TryStreamExt as _;
@@ -16,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Backups with the same path share a temporary file, and a cancelled one may still be writing it.
+/// Backups with the same path take turns. Otherwise a cancelled one could finish late, and replace a newer one.
 static WRITERS: std::sync::Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = std::sync::Mutex::new(BTreeMap::new());
 
 /// Returns the lock of a file, however its directory is spelled.
@@ -38,7 +39,8 @@ impl Client {
     /// Saves all keys of both APIs to a file, for [`Config::restore`](crate::Config::restore()).
     ///
     /// The backup has every write that was confirmed before. An existing file is replaced only when
-    /// the new one is complete, verified and durable. An etcd has no such backups.
+    /// the new one is complete, verified and durable. A symbolic link is followed, and a pipe or a device
+    /// gets the backup as a stream. An etcd has no such backups.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the file cannot be written, and [`Error::Unavailable`] if no member sends
@@ -62,6 +64,8 @@ impl Client {
 
     /// Blocks its thread while it writes.
     async fn save(&self, path: &Path) -> Result<(), Error> {
+        // Only a command line gives this name a special meaning.
+        let path = if path.as_os_str() == STDOUT { &Path::new(".").join(path) } else { path };
         let _writer = writer_of(path).lock_owned().await;
         let mut file = BackupFile::create(path).map_err(failed)?;
         match self.connection() {

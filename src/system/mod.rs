@@ -1,8 +1,9 @@
-//! Threads, clocks, and the calls that only Linux has. On macOS, which is for development, these calls do less or fail.
+//! Threads, clocks, files, and the calls that only Linux has. On macOS, which is for development, these calls do less or fail.
 //!
 //! Code that reads `/proc` and `/sys` needs nothing here, because it expects missing files.
 
 pub(crate) mod boot_time;
+pub(crate) mod named_file;
 pub(crate) mod supervisor;
 pub(crate) mod thread_state;
 
@@ -10,15 +11,15 @@ pub(crate) use calls::*;
 
 #[cfg(target_os = "linux")]
 mod calls {
-    use rustix::fs::{Advice, AtFlags, CWD, StatxAttributes, StatxFlags};
-    use rustix::process::{self, Signal};
+    use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags};
+    use rustix::process::{self, PidfdFlags, PidfdGetfdFlags, Signal};
     use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
-    use std::os::fd::AsFd;
+    use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
     use std::time::Duration;
 
     /// A monotonic clock that keeps running during a suspend.
@@ -43,6 +44,28 @@ mod calls {
 
     pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
         Ok(rustix::fs::syncfs(file)?)
+    }
+
+    /// Creates a file without a name, for [`link_unnamed`].
+    pub(crate) fn create_unnamed(directory: &Path, mode: u32) -> io::Result<File> {
+        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(directory, flags, Mode::from_raw_mode(mode))?);
+        // Without `/proc`, the file could never get a name.
+        path_in_proc(&file).metadata().map(|_| file)
+    }
+
+    pub(crate) fn link_unnamed(file: &File, name: &Path) -> io::Result<()> {
+        Ok(rustix::fs::linkat(CWD, path_in_proc(file), CWD, name, AtFlags::SYMLINK_FOLLOW)?)
+    }
+
+    fn path_in_proc(file: &File) -> PathBuf {
+        format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+    }
+
+    /// Like `dup`, which safe code cannot call with a number. It needs Linux 5.6, and containers may forbid it.
+    pub(crate) fn duplicate_descriptor(number: i32) -> io::Result<OwnedFd> {
+        let own = process::pidfd_open(process::getpid(), PidfdFlags::empty())?;
+        Ok(process::pidfd_getfd(own, number, PidfdGetfdFlags::empty())?)
     }
 
     /// Closes the connection if sent data is not acknowledged in this time.
@@ -102,7 +125,7 @@ mod calls {
     use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
-    use std::os::fd::AsFd;
+    use std::os::fd::{AsFd, OwnedFd};
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
     use std::time::Duration;
@@ -128,6 +151,18 @@ mod calls {
     }
 
     pub(crate) fn sync_file_system(_: &File) -> io::Result<()> {
+        needs_linux()
+    }
+
+    pub(crate) fn create_unnamed(_: &Path, _: u32) -> io::Result<File> {
+        needs_linux()
+    }
+
+    pub(crate) fn link_unnamed(_: &File, _: &Path) -> io::Result<()> {
+        needs_linux()
+    }
+
+    pub(crate) fn duplicate_descriptor(_: i32) -> io::Result<OwnedFd> {
         needs_linux()
     }
 

@@ -3,10 +3,12 @@
 use crate::replica::State;
 use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use crate::storage::{DataDir, StorageError};
-use crate::tools::backup_output::{Output, STDOUT};
+use crate::system::named_file::{STDOUT, is_stdout};
 use crate::tools::connection::ConnectionArgs;
-use crate::tools::tool::{Failure, Tool, Usage, print};
-use crate::transfer::backup::{BackupError, BackupStream, Contents, Pace, Source, salvage, stopped_state};
+use crate::tools::tool::{Failure, Tool, Usage, print_summary};
+use crate::transfer::backup::{
+    BackupError, BackupFile, BackupStream, Contents, Pace, Source, salvage, stopped_state,
+};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use crate::v2_client::Client;
@@ -47,8 +49,7 @@ pub(crate) struct Args {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
-        let is_stdout = self.out == Path::new(STDOUT);
-        if is_stdout && std::io::stdout().is_terminal() {
+        if is_stdout(&self.out) && std::io::stdout().is_terminal() {
             return Err(Usage("a backup is binary; send it to a file or a program".to_owned()).into());
         }
         let Contents { head, nodes, .. } = if let Some(data_dir) = &self.data_dir {
@@ -64,14 +65,12 @@ impl Tool for Args {
             let client = self.connection.client().map_err(|error| Usage(error.to_string()))?;
             let mut source = Source::of(&client, warn);
             source.local = self.local;
-            save(&source, &self.out).await?
+            save(&source, BackupFile::create(&self.out)?).await?
         };
-        let summary = format!("{nodes} keys and directories at index {}", head.store_index);
-        if is_stdout {
-            eprintln!("{summary}");
-            return Ok(());
-        }
-        Ok(print(&format!("{}: {summary}\n", self.out.display()))?)
+        let name =
+            if self.out.as_os_str() == STDOUT { String::new() } else { format!("{}: ", self.out.display()) };
+        let summary = format!("{name}{nodes} keys and directories at index {}\n", head.store_index);
+        Ok(print_summary(&self.out, &summary)?)
     }
 }
 
@@ -91,8 +90,10 @@ pub(crate) async fn save_to_dir(
     }
     fs::create_dir_all(dir).map_err(|error| BackupError::io(dir, error))?;
     let out = dir.join(FILE_IN_DIR);
-    let failure = match save(&source, &out).await {
-        Err(failure @ BackupError::Member { .. }) => failure,
+    let file = BackupFile::create(&out)?;
+    let may_retry = !file.is_stream();
+    let failure = match save(&source, file).await {
+        Err(failure @ BackupError::Member { .. }) if may_retry => failure,
         saved => return saved.map(drop),
     };
     let Some(data_dir) = data_dir.filter(|_| source.cluster_id.is_some()) else { return Err(failure) };
@@ -100,7 +101,7 @@ pub(crate) async fn save_to_dir(
         // The member runs. If it only lacks a quorum, it can send the state that etcd's command would copy.
         Err(BackupError::DataDir(StorageError::Locked { .. })) => {
             source.local = true;
-            if save(&source, &out).await.is_err() {
+            if save(&source, BackupFile::create(&out)?).await.is_err() {
                 return Err(failure);
             }
             warn("the cluster has no quorum. Saved the state of one member; its last writes may be missing");
@@ -119,7 +120,7 @@ fn save_state(state: State, data_dir: &Path, out: &Path) -> Result<Contents, Bac
         let reason = "this cluster copies the keys of an etcd; back it up after the cut-over".to_owned();
         return Err(BackupError::State { path: data_dir.to_owned(), reason });
     }
-    let mut file = Output::create(out)?;
+    let mut file = BackupFile::create(out)?;
     let mut backup = BackupStream::of_state(state);
     let mut progress = Progress::new("saving the backup");
     while let Some(chunk) = backup.next_chunk() {
@@ -130,8 +131,7 @@ fn save_state(state: State, data_dir: &Path, out: &Path) -> Result<Contents, Bac
 }
 
 /// Saves the backup of the first member that answers.
-async fn save(source: &Source<'_>, out: &Path) -> Result<Contents, BackupError> {
-    let mut file = Output::create(out)?;
+async fn save(source: &Source<'_>, mut file: BackupFile) -> Result<Contents, BackupError> {
     let (mut pace, mut progress) = (Pace::default(), Progress::new("saving the backup"));
     let write = |chunk: &[u8]| {
         progress.add(chunk.len());

@@ -5,12 +5,11 @@
 //! and keeps the process ID. Unlike a link, it cannot be confused with a `quorate` that somebody has
 //! named `etcd`, which must keep its defaults. `deploy/package/package.py` writes the same lines.
 
+use crate::system::named_file::{self, Access, IfExists};
 use crate::tools::tool::{Failure, Tool};
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 const FLAG: &str = "--launch=";
 
@@ -82,9 +81,9 @@ fn write(dir: &Path) -> Result<(), String> {
 }
 
 fn create(dir: &Path, path: &Path, line: &str) -> io::Result<()> {
-    if fs::read(path).is_ok_and(|old| old == line.as_bytes()) {
+    if named_file::open(path, Access::Seek).and_then(io::read_to_string).is_ok_and(|old| old == line) {
         return Ok(());
     }
     fs::create_dir_all(dir)?;
-    OpenOptions::new().write(true).create_new(true).mode(0o755).open(path)?.write_all(line.as_bytes())
+    named_file::write(path, IfExists::Fail, 0o755, line.as_bytes())
 }

@@ -9,7 +9,6 @@
 
 mod archive;
 mod backup;
-mod backup_output;
 pub mod cert;
 mod changes;
 pub mod check;

@@ -1,10 +1,12 @@
 //! What the commands of `quorate` share: how they start, print and fail.
 
 use crate::server::print_problem;
+use crate::system::named_file;
 use crate::text::printable;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::path::Path;
 use std::process::ExitCode;
 use tracing::Level;
 
@@ -66,6 +68,11 @@ pub(super) fn print(text: &str) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed,
     }
+}
+
+/// Prints what a command has written to the file `out`. The text never mixes with that data.
+pub(super) fn print_summary(out: &Path, text: &str) -> io::Result<()> {
+    if named_file::is_stdout(out) { io::stderr().write_all(text.as_bytes()) } else { print(text) }
 }
 
 /// Asks the user a question, and returns whether the answer is yes. A script must use the `options` instead.

@@ -4,6 +4,7 @@ use super::bolt::{Reader, Writer, invalid};
 use super::progress::Progress;
 use crate::proto::etcd::KeyValue;
 use crate::storage::sync_parent;
+use crate::system::named_file::{self, Access};
 use bytes::Buf as _;
 use prost::Message as _;
 use std::collections::{HashMap, HashSet};
@@ -141,7 +142,7 @@ fn open_locked(
     let started = Instant::now();
     loop {
         // A running etcd may replace the file, so each attempt opens it again.
-        let file = File::open(path)?;
+        let file = named_file::open(path, Access::Seek)?;
         match lock(&file) {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if started.elapsed() < timeout => std::thread::sleep(LOCK_INTERVAL),

@@ -5,6 +5,7 @@
 //! its place.
 
 use super::backup::BackupError;
+use crate::system::named_file::{self, Access};
 use bytes::Bytes;
 use prost::Message;
 use std::fs::File;
@@ -41,7 +42,7 @@ pub(crate) struct FrameReader {
 
 impl FrameReader {
     pub(crate) fn open(path: &Path, magic: &[u8], number: u64) -> Result<Self, BackupError> {
-        let file = File::open(path).map_err(|error| BackupError::io(path, error))?;
+        let file = named_file::open(path, Access::Stream).map_err(|error| BackupError::io(path, error))?;
         let mut reader = Self { path: path.to_owned(), file: BufReader::new(file), number };
         let found = reader.take(magic.len() as u64).map_err(|error| BackupError::io(path, error))?;
         check_magic(path, &found, magic).map(|()| reader)

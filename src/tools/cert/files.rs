@@ -1,10 +1,11 @@
 //! Reads and writes the files of `quorate cert`.
 
 use super::error::CertError;
+use crate::system::named_file::{self, Access, IfExists, PRIVATE};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 /// Creates a directory that only this user can read, and its parents. Succeeds if it exists.
@@ -14,11 +15,11 @@ pub(super) fn create_dir(path: &Path) -> Result<(), CertError> {
 
 /// Reads a private key. Creates it if the file does not exist.
 pub(super) fn open_key(path: &Path) -> Result<KeyPair, CertError> {
-    match fs::read_to_string(path) {
+    match named_file::open(path, Access::Stream).and_then(io::read_to_string) {
         Ok(pem) => KeyPair::from_pem(&pem).map_err(|error| CertError::damaged(path, &error)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-            write_new(path, 0o600, key.serialize_pem().as_bytes())
+            named_file::write(path, IfExists::Fail, PRIVATE, key.serialize_pem().as_bytes())
                 .map_err(|error| CertError::io(path, error))?;
             Ok(key)
         }
@@ -28,11 +29,7 @@ pub(super) fn open_key(path: &Path) -> Result<KeyPair, CertError> {
 
 /// Writes a file that is not secret. A crash leaves either the old file or the new one.
 pub(super) fn replace(path: &Path, content: &impl AsRef<[u8]>) -> Result<(), CertError> {
-    let tmp = path.with_extension("tmp");
-    // An interrupted run may have left it.
-    let _ = fs::remove_file(&tmp);
-    write_new(&tmp, 0o644, content.as_ref())
-        .and_then(|()| fs::rename(&tmp, path))
+    named_file::write(path, IfExists::Replace, 0o644, content.as_ref())
         .map_err(|error| CertError::io(path, error))
 }
 
@@ -47,11 +44,4 @@ pub(super) fn remove(dir: &Path, names: &[&str]) -> Result<(), CertError> {
     // It fails if the user has put other files there.
     let _ = fs::remove_dir(dir);
     Ok(())
-}
-
-/// Fails if the file exists.
-fn write_new(path: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
 }

@@ -4,7 +4,7 @@ mod migration;
 mod to_etcd;
 
 use crate::tools::connection::ConnectionArgs;
-use crate::tools::tool::{Failure, Tool, print};
+use crate::tools::tool::{Failure, Tool, print, print_summary};
 use crate::transfer::import::{DirArgs, import_dir};
 use crate::v2_client::Client;
 use clap::{ArgGroup, Parser};
@@ -61,11 +61,10 @@ pub(crate) struct Args {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
-        let summary = match &self.dir {
-            Some(dir) => import_dir(dir)?,
-            None => execute(&self).await?,
-        };
-        Ok(print(&(summary + "\n"))?)
+        match &self.dir {
+            Some(dir) => Ok(print_summary(&dir.out, &(import_dir(dir)? + "\n"))?),
+            None => Ok(print(&(execute(&self).await? + "\n"))?),
+        }
     }
 }
 

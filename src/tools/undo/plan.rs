@@ -4,14 +4,12 @@
 //! without steps is the last one.
 
 use crate::proto::undo::{Step, Steps};
-use crate::storage::sync_parent;
+use crate::system::named_file::{IfExists, OutputFile, PRIVATE};
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames::{self, FrameReader};
 use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS};
 use prost::Message as _;
-use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 /// Another version of the format gets another number.
@@ -41,15 +39,14 @@ pub(super) fn batches(template: &Steps, steps: Vec<Step>) -> Vec<Steps> {
 /// Writes a new file that only its owner can read. No batch may be empty.
 pub(super) fn save(path: &Path, batches: &[Steps]) -> Result<(), BackupError> {
     let write = || {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut file = OutputFile::create(path, IfExists::Fail, PRIVATE)?;
         file.write_all(MAGIC)?;
         for (number, batch) in (0..).zip(batches.iter().chain([&Steps::default()])) {
             file.write_all(&frames::encode(number, batch))?;
         }
-        file.sync_all()
+        file.finish()
     };
-    write().map_err(|error| BackupError::io(path, error))?;
-    Ok(sync_parent(path)?)
+    write().map_err(|error| BackupError::io(path, error))
 }
 
 pub(super) fn load(path: &Path) -> Result<Vec<Steps>, BackupError> {

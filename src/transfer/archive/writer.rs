@@ -6,6 +6,7 @@ use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_pat
 use crate::proto::archive::{Base, Chunk, End, Lineage, Position};
 use crate::replica::clocks_of;
 use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
+use crate::system::named_file;
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames;
 use crate::transfer::report::warn;
@@ -121,6 +122,8 @@ impl Writer {
             newest_ms: 0,
         };
         // An unfinished base may be what has filled the disk.
+        named_file::remove_leftovers(archive).map_err(|error| BackupError::io(archive, error))?;
+        // Up to 0.8.0, it had this name.
         remove_file(&with_suffix(&writer.begin_base(), TMP_SUFFIX))?;
         for run in Run::all(archive)? {
             for base in &run.end.bases {

@@ -6,37 +6,75 @@ use super::pace::Pace;
 use super::read::{BackupReader, Contents, Records, summarize};
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;
-use crate::storage::{Checksum, TMP_SUFFIX, sync_parent, with_suffix};
+use crate::storage::Checksum;
+use crate::system::named_file::{IfExists, OutputFile, PRIVATE, STDOUT};
+use crate::system::supervisor;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message as _;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Write as _};
+use std::io::{self, BufReader, BufWriter, PipeWriter, Write as _};
 use std::iter;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 /// A compressed backup that is being written. It gets its name when it is complete. Until then, an
 /// older backup with this name remains.
 #[derive(Debug)]
 pub(crate) struct BackupFile {
-    path: PathBuf,
-    tmp: PathBuf,
-    gzip: GzEncoder<BufWriter<File>>,
+    /// The name in error messages.
+    name: PathBuf,
+    gzip: GzEncoder<BufWriter<OutputFile>>,
+    /// Only for a stream.
+    verifier: Option<Verifier>,
+}
+
+/// A stream cannot be read back, so a thread verifies a copy of its bytes.
+#[derive(Debug)]
+struct Verifier {
+    copy: PipeWriter,
+    result: mpsc::Receiver<Result<Contents, BackupError>>,
+}
+
+impl Verifier {
+    fn start() -> io::Result<Self> {
+        let (bytes, copy) = io::pipe()?;
+        let name = Path::new("the backup");
+        let verify = move || summarize(name, BackupReader::new(name, Box::new(BufReader::new(bytes)))?);
+        let (sender, result) = mpsc::channel();
+        supervisor::thread("backup-verifier", move || _ = sender.send(verify()))?;
+        Ok(Self { copy, result })
+    }
+
+    fn finish(self) -> Result<Contents, BackupError> {
+        drop(self.copy);
+        self.result.recv().expect("the verifier does not panic")
+    }
 }
 
 impl BackupFile {
-    /// Creates a temporary file beside `path`, which only its owner can read.
+    /// Begins a backup that only its owner can read.
     pub(crate) fn create(path: &Path) -> Result<Self, BackupError> {
-        let tmp = with_suffix(path, TMP_SUFFIX);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&tmp);
-        let file = BufWriter::new(file.map_err(|error| BackupError::io(&tmp, error))?);
-        Ok(Self { path: path.to_owned(), tmp, gzip: GzEncoder::new(file, Compression::fast()) })
+        let name = if path.as_os_str() == STDOUT { Path::new("standard output") } else { path };
+        let failed = |error| BackupError::io(name, error);
+        let file = OutputFile::create(path, IfExists::Replace, PRIVATE).map_err(failed)?;
+        let verifier = file.is_stream().then(Verifier::start).transpose().map_err(failed)?;
+        let gzip = GzEncoder::new(BufWriter::new(file), Compression::fast());
+        Ok(Self { name: name.to_owned(), gzip, verifier })
+    }
+
+    /// Whether the backup goes to a pipe or a device, so that no second attempt can replace it.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_stream(&self) -> bool {
+        self.verifier.is_some()
     }
 
     /// Appends a part of the backup.
     pub(crate) fn write(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
-        self.gzip.write_all(chunk).map_err(|error| BackupError::io(&self.tmp, error))
+        if let Some(verifier) = &mut self.verifier {
+            // This fails if the verifier has found damage, which `finish` reports.
+            _ = verifier.copy.write_all(chunk);
+        }
+        self.gzip.write_all(chunk).map_err(|error| BackupError::io(&self.name, error))
     }
 
     /// Writes a whole backup and finishes it, at full speed.
@@ -64,24 +102,20 @@ impl BackupFile {
     }
 
     fn finish_with(
-        mut self,
+        self,
         mut read: impl FnMut(&mut BackupReader) -> Option<Result<Record, BackupError>>,
     ) -> Result<Contents, BackupError> {
-        let written = self.gzip.try_finish().and_then(|()| self.gzip.get_mut().flush());
-        written
-            .and_then(|()| self.gzip.get_ref().get_ref().sync_all())
-            .map_err(|error| BackupError::io(&self.tmp, error))?;
-        let mut records = BackupReader::open(&self.tmp)?;
-        let contents = summarize(&self.tmp, iter::from_fn(|| read(&mut records)))?;
-        fs::rename(&self.tmp, &self.path).map_err(|error| BackupError::io(&self.path, error))?;
-        sync_parent(&self.path).map_err(|error| BackupError::io(&self.path, io::Error::other(error)))?;
+        let Self { name, gzip, verifier } = self;
+        let failed = |error| BackupError::io(&name, error);
+        let file = gzip.finish().and_then(|buffer| Ok(buffer.into_inner()?)).map_err(failed)?;
+        let contents = if let Some(verifier) = verifier {
+            verifier.finish()?
+        } else {
+            let written = BufReader::new(file.read_back().map_err(failed)?);
+            let mut records = BackupReader::new(&name, Box::new(written))?;
+            summarize(&name, iter::from_fn(|| read(&mut records)))?
+        };
+        file.finish().map_err(failed)?;
         Ok(contents)
-    }
-}
-
-/// Removes the temporary file, if the backup is not complete.
-impl Drop for BackupFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.tmp);
     }
 }

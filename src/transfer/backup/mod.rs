@@ -44,9 +44,9 @@ pub(crate) use stream::{BackupStream, head_of};
 /// The header of `/v2/backup` that counts the users and roles that the backup lacks.
 pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";
 
-/// Whether `path` is a file, or a directory that `etcdctl backup` has written.
+/// Whether `path` is a file of any type, or a directory that `etcdctl backup` has written.
 pub fn is_backup(path: &Path) -> bool {
-    path.is_file() || path.join(FILE_IN_DIR).is_file()
+    path.metadata().is_ok_and(|found| !found.is_dir()) || path.join(FILE_IN_DIR).is_file()
 }
 
 /// The first bytes of a backup. Another version of the format gets another number.

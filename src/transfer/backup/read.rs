@@ -6,10 +6,10 @@ use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Record};
 use crate::replica::COMMAND_VERSION;
 use crate::storage::Checksum;
+use crate::system::named_file::{self, Access};
 use crate::transfer::progress::Progress;
 use flate2::bufread::MultiGzDecoder;
 use prost::Message as _;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -30,10 +30,11 @@ pub(crate) struct BackupReader {
 
 impl BackupReader {
     /// Opens a backup: a file, compressed or not, or a directory that `etcdctl backup` has written.
+    /// A pipe is refused, because callers verify a backup before they read it again.
     pub(crate) fn open(path: &Path) -> Result<Self, BackupError> {
         let in_dir = path.join(FILE_IN_DIR);
         let path = if path.is_dir() { &in_dir } else { path };
-        let file = File::open(path).map_err(|error| BackupError::io(path, error))?;
+        let file = named_file::open(path, Access::Seek).map_err(|error| BackupError::io(path, error))?;
         Self::new(path, Box::new(BufReader::new(file)))
     }
 

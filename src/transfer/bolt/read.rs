@@ -2,6 +2,7 @@
 //! proportional to its size.
 
 use super::{BRANCH, HEADER_BYTES, LEAF, MAGIC, META_BYTES, VERSION, checksum};
+use crate::system::named_file::{self, Access};
 use bytes::{Buf as _, Bytes};
 use std::fs::File;
 use std::io;
@@ -21,7 +22,7 @@ pub(crate) fn invalid(reason: impl Into<String>) -> io::Error {
 
 /// Whether a file looks like one of bbolt, even if one of its meta pages is damaged.
 pub(crate) fn has_magic(path: &Path) -> bool {
-    let Ok(file) = File::open(path) else { return false };
+    let Ok(file) = named_file::open(path, Access::Seek) else { return false };
     let mut magic = [0; 4];
     (file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes())
         || PAGE_SIZES.into_iter().any(|size| Meta::read(&file, size).is_some())

@@ -32,9 +32,9 @@ pub(crate) struct DirArgs {
     /// The write-ahead log directory, if etcd was started with -wal-dir
     #[arg(long, value_name = "DIR", requires = "from_dir")]
     wal_dir: Option<PathBuf>,
-    /// The backup to write. `quorate restore FILE` creates a new cluster from it
+    /// The backup to write, or - for standard output. `quorate restore FILE` creates a new cluster from it
     #[arg(long, value_name = "FILE", required = false, requires = "from_dir")]
-    out: PathBuf,
+    pub(crate) out: PathBuf,
     /// If the write-ahead log is damaged, import everything before the damage. Later writes are lost
     #[arg(long, requires = "from_dir")]
     allow_damaged_end: bool,
@@ -81,7 +81,7 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
     if BackupReader::open(path).is_ok() {
         return Err(ImportError::IsBackup(path.clone()));
     }
-    if path.is_file() {
+    if path.metadata().is_ok_and(|found| !found.is_dir()) {
         return Ok((open_snapshot(path, !args.skip_hash_check)?.0, None));
     }
     if crate::storage::has_member(path) {

@@ -1,6 +1,8 @@
 //! `snapshot save`. The file gets its name when it is complete, verified and durable.
 
 use crate::proto::v3::etcdserverpb as pb;
+use crate::system::named_file::{IfExists, OutputFile, PRIVATE, is_stdout};
+use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::signals::Signals;
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context};
@@ -11,12 +13,10 @@ use crate::v3_client::{self, Call};
 use futures_util::{StreamExt as _, stream};
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 pub(super) const COMMAND: Command =
     Command::group("snapshot", "Save and restore all keys, leases and users", COMMANDS);
@@ -25,7 +25,7 @@ const COMMANDS: &[Command] = &[
     Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
         Box::pin(save(context))
     })
-    .notes("The file is in etcd's format. After a failure, an older file with this name is unchanged."),
+    .notes("The file is in etcd's format; - is standard output. After a failure, an older file with this name is unchanged."),
     Command::offline("status FILE", "Check a snapshot, like 'quorate utl snapshot status'"),
     Command::offline(
         "restore FILE",
@@ -33,48 +33,32 @@ const COMMANDS: &[Command] = &[
     ),
 ];
 
-/// A snapshot under a temporary name, which only its owner can read. Dropping it removes the file.
-struct Download<'a> {
-    path: &'a Path,
-    directory: &'a Path,
-    file: NamedTempFile,
+/// A snapshot that is being saved, which only its owner can read.
+struct Download {
+    file: OutputFile,
     /// Of all bytes before `tail`.
     hash: digest::Context,
     /// The latest bytes. At the end, they are the checksum of the others.
     tail: Vec<u8>,
 }
 
-impl<'a> Download<'a> {
-    fn create(path: &'a Path) -> io::Result<Self> {
-        // The new file would replace a device such as /dev/stdout.
-        if path.metadata().is_ok_and(|found| !found.is_file()) {
-            return Err(io::Error::other("it exists, and is not a regular file"));
-        }
-        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(".".as_ref());
-        let file = tempfile::Builder::new().prefix(".snapshot-").suffix(".part").tempfile_in(directory)?;
-        Ok(Self { path, directory, file, hash: digest::Context::new(&SHA256), tail: Vec::new() })
+impl Download {
+    fn new(file: OutputFile) -> Self {
+        Self { file, hash: digest::Context::new(&SHA256), tail: Vec::new() }
     }
 
     fn write(&mut self, part: &[u8]) -> io::Result<()> {
         self.tail.extend_from_slice(part);
         let hashed = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
         self.hash.update(self.tail.drain(..hashed).as_slice());
-        self.file.as_file_mut().write_all(part)
+        self.file.write_all(part)
     }
 
     fn finish(self) -> io::Result<()> {
         if self.hash.finish().as_ref() != self.tail {
             return Err(io::Error::other("the snapshot is incomplete or damaged: its checksum is wrong"));
         }
-        self.file.as_file().sync_all()?;
-        self.file.persist(self.path)?;
-        match File::open(self.directory) {
-            // The user may write to this directory, but not read it.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                crate::system::sync_file_system(&File::open(self.path)?)
-            }
-            directory => directory?.sync_all(),
-        }
+        self.file.finish()
     }
 }
 
@@ -86,12 +70,18 @@ async fn save(context: &Context<'_>) -> Result {
             format!("snapshot must be requested to one selected node, not multiple [{}]", names.join(" "));
         return Err(Error::new(INTERRUPTED, text));
     }
+    // This may wait for the reader of a pipe, so signals must still end the process.
+    let file = OutputFile::create(path, IfExists::Replace, PRIVATE).map_err(|error| failed(path, &error))?;
     let mut signals = Signals::new()?;
     let saved = tokio::select! {
-        saved = cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, path))) => saved,
+        saved = cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, Download::new(file), path))) => saved,
         _ = signals.recv() => Err(Error::new(INTERRUPTED, "context canceled")),
     };
     let (version, mut printer) = (saved.map_err(|error| error.with_code(INTERRUPTED))?, context.printer());
+    if is_stdout(path) {
+        print_stderr(format_args!("Snapshot saved at {}", path.display()));
+        return Ok(());
+    }
     printer.bytes(&[b"Snapshot saved at ", &context.line.args[0]]);
     if !version.is_empty() {
         printer.line(&format_args!("Server version {version}"));
@@ -99,10 +89,13 @@ async fn save(context: &Context<'_>) -> Result {
     printer.flush()
 }
 
+fn failed(path: &Path, error: &io::Error) -> Error {
+    Error::new(INTERRUPTED, format_args!("could not save {}: {error}", path.display()))
+}
+
 /// Returns the version that the member has named.
-async fn download(cluster: &Cluster, path: &Path) -> Result<String> {
-    let failed = |error| Error::new(INTERRUPTED, format_args!("could not save {}: {error}", path.display()));
-    let mut file = Download::create(path).map_err(failed)?;
+async fn download(cluster: &Cluster, mut file: Download, path: &Path) -> Result<String> {
+    let failed = |error| failed(path, &error);
     let call = Call::new(SNAPSHOT.path, SNAPSHOT.kind, &());
     let (mut opening, mut progress) = (cluster.open(&call, None), Progress::new("saving the snapshot"));
     // The member first reads all keys to find the size of the file.
@@ -135,7 +128,7 @@ mod tests {
         let whole = [&[7; 100][..], digest::digest(&SHA256, &[7; 100]).as_ref()].concat();
         let damaged = [&[8], &whole[1..]].concat();
         for content in [&[][..], &whole[..100], &whole[..131], &damaged, &whole] {
-            let mut file = Download::create(&path).unwrap();
+            let mut file = Download::new(OutputFile::create(&path, IfExists::Replace, PRIVATE).unwrap());
             content.chunks(9).for_each(|part| file.write(part).unwrap());
             assert_eq!(file.finish().is_ok(), content == whole);
             assert_eq!(std::fs::read(&path).unwrap(), if content == whole { content } else { b"old" });

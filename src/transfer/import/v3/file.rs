@@ -8,6 +8,7 @@ use crate::proto::state::Record;
 use crate::proto::state::record::Body;
 use crate::replica::COMMAND_VERSION;
 use crate::store::{HistoryLimits, Store};
+use crate::system::named_file::{self, Access};
 use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::bolt::invalid;
 use crate::transfer::progress::Progress;
@@ -23,7 +24,7 @@ use std::path::Path;
 /// Returns the records of a snapshot, and a checksum that identifies it. Prints warnings.
 pub(crate) fn open_snapshot(path: &Path, checks_hash: bool) -> Result<(Records, u64), BackupError> {
     let failed = |error| BackupError::reading(path, error);
-    let file = File::open(path).map_err(failed)?;
+    let file = named_file::open(path, Access::Seek).map_err(failed)?;
     let (found, expected) = hashes(&file, checks_hash).map_err(failed)?;
     if checks_hash && found.as_ref() != expected {
         let (expected, found) = (hex(&expected), hex(found.as_ref()));
