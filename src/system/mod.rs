@@ -62,6 +62,16 @@ mod calls {
         format!("/proc/self/fd/{}", file.as_raw_fd()).into()
     }
 
+    /// Creates a file without a name that needs no writable disk.
+    #[cfg(all(feature = "server", feature = "v3"))]
+    pub(crate) fn memory_file() -> io::Result<File> {
+        match rustix::fs::memfd_create("quorate", rustix::fs::MemfdFlags::CLOEXEC) {
+            Ok(file) => Ok(file.into()),
+            // A sandbox may forbid the call.
+            Err(refusal) => tempfile::tempfile().map_err(|_| refusal.into()),
+        }
+    }
+
     /// Like `dup`, which safe code cannot call with a number. It needs Linux 5.6, and containers may forbid it.
     pub(crate) fn duplicate_descriptor(number: i32) -> io::Result<OwnedFd> {
         let own = process::pidfd_open(process::getpid(), PidfdFlags::empty())?;
@@ -160,6 +170,10 @@ mod calls {
 
     pub(crate) fn link_unnamed(_: &File, _: &Path) -> io::Result<()> {
         needs_linux()
+    }
+
+    pub(crate) fn memory_file() -> io::Result<File> {
+        tempfile::tempfile()
     }
 
     pub(crate) fn duplicate_descriptor(_: i32) -> io::Result<OwnedFd> {

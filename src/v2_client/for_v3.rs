@@ -6,6 +6,16 @@ use crate::tls::ClientTls;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "server")]
+impl super::ClientBuilder {
+    /// Like [`Self::build`], with the list of a v3 client.
+    pub(crate) fn build_sharing(self, endpoints: Arc<Endpoints>) -> Result<Client, super::Error> {
+        let mut client = self.build(endpoints.urls().iter())?;
+        Arc::get_mut(&mut client.transport).expect("a new client has no clone").endpoints = endpoints;
+        Ok(client)
+    }
+}
+
 impl Client {
     pub(crate) fn shared_endpoints(&self) -> Arc<Endpoints> {
         Arc::clone(&self.transport.endpoints)

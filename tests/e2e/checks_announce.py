@@ -166,6 +166,42 @@ def says_why(ctx):
         hasty.stop()
 
 
+@check("announce-keeps-the-reason-current-and-unlisted")
+def unlisted_reason(ctx):
+    (both,) = ctx.static_cluster(size=1)
+    (only_v3,) = ctx.static_cluster(size=1, token="v3", extra=["--enable-v2=false"])
+    for name, tool, member in (("v2", "v2", both), ("ctl", "ctl", both), ("v3", "ctl", only_v3)):
+        directory, sick = f"/services/{name}", ctx.dir / f"{name}.sick"
+
+        def wait_for(state, reason, name=name, member=member):
+            def find():
+                done = ctx.run(ctx.programs["quorate"], "services", "--endpoints", member.url, "--json")
+                expect_equal(done.returncode, 0, f"the exit code of services ({done.stderr})")
+                rows = [row for it in json.loads(done.stdout)["services"] if it["name"] == name for row in it["instances"]]
+                return next((row for row in rows if (row["state"], row["reason"]) == (state, reason)), None)
+
+            return eventually(find, 30, f"{name} is {state}: {reason}", interval=0.2)
+
+        sick.write_text("no connection\n")
+        service = announcer(ctx, tool, member, f"{directory}/1", "--ttl", "3", "--check", f"! cat {sick} 2>/dev/null")
+        first = wait_for("down", "exit status 1: no connection")
+        expect_equal(gateway.pairs(member, f"{directory}/"), {}, f"the instances of {name} while it is down")
+        expect(not any("_down" in key for key in gateway.pairs(member, "/services/")), "a list of all services has a reason")
+        sick.write_text("wrong password\n")
+        expect_equal(wait_for("down", "exit status 1: wrong password")["since"], first["since"], "the time")
+        expect_report(service, "wrong password")
+
+        sick.unlink()
+        wait_for("up", None)
+        eventually(lambda member=member: not gateway.pairs(member, "/_down/"), 30, "the reason is deleted")
+        sick.write_text("again\n")
+        wait_for("down", "exit status 1: again")
+        service.stop()
+        expect_equal(wait_for("removed", None)["lastLoss"]["reason"], "exit status 1: again", "the last reason")
+        if member is both:
+            expect_equal(ctx.http("DELETE", member.key(directory, dir="true")).status, 200, "the status of rmdir")
+
+
 @check("announce-with-the-right-to-one-key")
 def one_right(ctx):
     (member,) = ctx.static_cluster(size=1)
@@ -173,11 +209,20 @@ def one_right(ctx):
         ("users/root", {"user": "root", "password": ROOT.split(":")[1]}),
         ("roles/web", {"role": "web", "permissions": {"kv": {"read": ["/web/v2", "/web/ctl"], "write": ["/web/v2", "/web/ctl"]}}}),
         ("users/web", {"user": "web", "password": "pw", "roles": ["web"]}),
+        ("roles/own", {"role": "own", "permissions": {"kv": {"read": ["/own/*"], "write": ["/own/*"]}}}),
+        ("users/own", {"user": "own", "password": "pw", "roles": ["own"]}),
         ("enable", None),
     ):
         answer = request("PUT", f"{member.url}/v2/auth/{path}", body=json.dumps(body).encode())
         expect(answer.status in (200, 201), f"PUT /v2/auth/{path}: {answer.text}")
     for tool in ("v2", "ctl"):
+        # The permission for its own prefix lets a user store the reason.
+        service = announcer(ctx, tool, member, f"/own/{tool}", "--check", "false", env={"ETCDCTL_USERNAME": "own:pw"})
+        url = member.key(f"/own/_down/{tool}")
+        eventually(lambda url=url: request("GET", url, headers=credentials(ROOT)).status == 200, 20, "the reason is stored")
+        service.stop()
+        expect_equal(request("GET", member.key("/own/_down"), headers=credentials(ROOT)).status, 404, "the status of _down")
+
         ready, key = ctx.dir / tool, f"/web/{tool}"
         service = announcer(ctx, tool, member, key, "--interval", "1", "--check", f"test -e {ready}", env={"ETCDCTL_USERNAME": "web:pw"})
         expect_report(service, "cannot store the reason")

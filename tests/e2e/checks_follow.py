@@ -4,7 +4,7 @@ import json
 import time
 
 import gateway
-from checking import check, eventually, expect, expect_equal
+from checking import MOUNTS, check, eventually, expect, expect_equal
 from checks_dns import Server
 from cluster import ROOT, is_running
 from manual import expect_printed
@@ -38,6 +38,18 @@ def line(number):
 
 def register(ctx, member, number):
     ctx.put(member, f"/services/web/{number}", f"10.0.0.{number}:8080")
+
+
+@check("follow-without-a-writable-disk", needs=[MOUNTS])
+def read_only(ctx):
+    [member] = ctx.static_cluster(size=1)
+    register(ctx, member, 1)
+    directory = ctx.dir / "tmp"
+    directory.mkdir()
+    container = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs -o ro tmpfs "$TMPDIR" && exec "$@"', "sh"]
+    command = [ctx.programs["quorate"], "follow", "--endpoints", member.url, "/services/web", "--", "cat"]
+    follower = start(ctx, "follow", *container, *command, env={"TMPDIR": str(directory)})
+    eventually(lambda: line(1) in follower.output(), PATIENCE, "the command gets the list")
 
 
 @check("follow-lists")

@@ -332,7 +332,9 @@ fn member_that_says_wait(event: &Event) -> Option<String> {
 fn outcome_of(refusal: Refusal) -> Result<Outcome, StartError> {
     Err(match refusal {
         Refusal::NotOffered(answers) => return Ok(Outcome::NotOffered(answers)),
-        Refusal::NoAnswer(reasons) => StartError::NoAnswer(reasons),
+        Refusal::NoAnswer(reasons) => StartError::NoAnswer(format!(
+            "{reasons}. If that cluster was destroyed, its discovery token cannot be used again: give all machines a new token"
+        )),
         Refusal::Full(members) => StartError::Full { members },
         Refusal::Replaced(id) => StartError::Replaced { id },
         Refusal::Refused(reason) => StartError::Refused(reason),

@@ -78,6 +78,20 @@ impl Cluster {
         v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
     }
 
+    /// Returns a client of the v2 API that uses the same members. That API accepts no token.
+    pub(super) fn v2_client(&self, limit: Duration) -> Option<v2_client::Client> {
+        let builder = v2_client::Client::builder()
+            .tls(self.settings.tls.clone())
+            .timeout(limit)
+            .total_timeout(limit.saturating_mul(2));
+        let builder = match &self.settings.login {
+            Credentials::None => builder,
+            Credentials::Password { name, password } => builder.credentials(name, password),
+            Credentials::Token(_) => return None,
+        };
+        builder.build_sharing(Arc::clone(&self.client.members.endpoints)).ok()
+    }
+
     /// How long a call of this method may take.
     pub(super) fn limit(&self, method: Method) -> Option<Duration> {
         self.settings.command_timeout.or(method.is_short.then_some(COMMAND_TIMEOUT))

@@ -15,7 +15,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failed {
-    #[error("cannot write the list to a temporary file: {0}")]
+    #[error("cannot write the list to a file in memory: {0}")]
     Input(io::Error),
     #[error("cannot run {}: {cause}", program.display())]
     Start { program: OsString, cause: io::Error },
@@ -58,7 +58,7 @@ pub(super) async fn run(
 
 /// With a pipe, the command would take a part of the list for all of it if this process were killed.
 fn file_with(input: &str) -> io::Result<std::fs::File> {
-    let mut file = tempfile::tempfile()?;
+    let mut file = crate::system::memory_file()?;
     file.write_all(input.as_bytes())?;
     file.rewind()?;
     Ok(file)

@@ -5,6 +5,7 @@
 //! | `PREFIX/NAME/INSTANCE` | an instance of the service `NAME`; `INSTANCE` may contain slashes |
 //! | `PREFIX/NAME` | the only instance of the service `NAME` |
 //! | `DIR/_down/LEAF` | why the instance `DIR/LEAF` is absent |
+//! | `/_down/DIR/LEAF` | the same, from an announcer that cannot hide a key |
 //!
 //! No other key with a segment that begins with `_` has a meaning, because the v2 API hides such keys.
 
@@ -58,6 +59,11 @@ impl Prefix {
         Keys::prefix(&self.0)
     }
 
+    /// The beginning of the reasons that are outside this prefix. Keys without a leading slash have none.
+    pub(crate) fn outside_reasons(&self) -> Option<String> {
+        self.0.starts_with('/').then(|| format!("/{DOWN}{}", self.0))
+    }
+
     /// The prefix without its slash. If the prefix is that of a service, this is the key of its only instance.
     pub(crate) fn own_key(&self) -> &str {
         &self.0[..self.0.len() - 1]
@@ -72,9 +78,10 @@ impl Prefix {
 
     /// Returns the meaning of a key, if it has one.
     pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry> {
-        let path = str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
-        let mut segments: Vec<&str> = path.split('/').collect();
-        let down_at = segments.len().checked_sub(2).filter(|at| segments[*at] == DOWN);
+        let key = str::from_utf8(key).ok()?;
+        let outside = key.strip_prefix('/').and_then(|rest| rest.strip_prefix(DOWN)?.strip_prefix(&self.0));
+        let mut segments: Vec<&str> = outside.or(key.strip_prefix(&self.0))?.split('/').collect();
+        let down_at = segments.len().checked_sub(2).filter(|at| outside.is_none() && segments[*at] == DOWN);
         if let Some(at) = down_at {
             segments.remove(at);
         }
@@ -82,7 +89,11 @@ impl Prefix {
             return None;
         }
         let instance = Instance(segments.join("/"));
-        Some(if down_at.is_some() { Entry::Down(instance) } else { Entry::Registered(instance) })
+        Some(if down_at.is_some() || outside.is_some() {
+            Entry::Down(instance)
+        } else {
+            Entry::Registered(instance)
+        })
     }
 
     /// Returns the instance that a key registers.
@@ -156,5 +167,6 @@ mod tests {
             assert_eq!(found, expected, "{path}");
         }
         assert_eq!(prefix.entry(b"/_own/services/web/\xff"), None);
+        assert_eq!(prefix.entry(b"/_down/_own/services/web/1"), Some(Entry::Down(Instance("web/1".into()))));
     }
 }

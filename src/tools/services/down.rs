@@ -1,8 +1,9 @@
-//! Finds the reasons that announcers have written with the v2 API.
+//! Finds the reasons that announcers have written.
 //!
 //! A range of the prefix lacks them, because v2 hides `_down`. So each directory needs a read of its own.
-//! Only v2 lists a directory whose instances are all down.
+//! Only v2 lists a directory whose instances are all down. Without v2, reasons are outside the prefix.
 
+use crate::embed;
 use crate::embed::v3::{self, KeyValue, Keys};
 use crate::store::ErrorCode;
 use crate::tools::lookup::{DOWN, Prefix};
@@ -18,12 +19,19 @@ pub(super) async fn hidden_reasons(
     v3: &v3::Client,
     prefix: &Prefix,
 ) -> Result<Vec<KeyValue>, Failure> {
-    let read = async |directory: String| {
-        // The member has just served the keys, and a quorum may be missing.
-        v3.range(Keys::prefix(format!("{directory}/{DOWN}/"))).allow_stale().await.map(|range| range.kvs)
-    };
-    let reads = stream::iter(directories(v2, prefix).await?).map(read).buffer_unordered(PARALLEL_READS);
-    Ok(reads.try_concat().await?)
+    // The member has just served the keys, and a quorum may be missing.
+    let read = async |start: String| v3.range(Keys::prefix(start)).allow_stale().await.map(|range| range.kvs);
+    let starts = directories(v2, prefix).await?.into_iter().map(|directory| format!("{directory}/{DOWN}/"));
+    let mut reasons: Vec<KeyValue> =
+        stream::iter(starts).map(read).buffer_unordered(PARALLEL_READS).try_concat().await?;
+    if let Some(outside) = prefix.outside_reasons() {
+        match read(outside).await {
+            // The permission for the prefix is enough for this command.
+            Err(embed::Error::PermissionDenied(_)) => {}
+            found => reasons.extend(found?),
+        }
+    }
+    Ok(reasons)
 }
 
 /// The prefix and the directories below it, without a slash at the end.

@@ -77,7 +77,7 @@ async fn ends_of_reasons(
     let keys = removals.keys().map(|instance| prefix.key(instance));
     let directories: BTreeSet<String> =
         keys.filter_map(|key| Some(format!("{}/{DOWN}/", key.rsplit_once('/')?.0))).collect();
-    for directory in directories {
+    for directory in directories.into_iter().chain(prefix.outside_reasons()) {
         for change in changes(remote, &directory, first_ms, last).await? {
             if let Some(Entry::Down(instance)) = prefix.entry(change.first_key.as_bytes())
                 && let Some(time_ms) = change.time_ms.filter(|_| change.kind != "create")

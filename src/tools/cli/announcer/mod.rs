@@ -3,7 +3,7 @@
 //! Two loops run side by side, so that a slow check delays no renewal, and an outage no check. The first
 //! one runs the `check`, and decides on the `health`. The second one makes the keys show that health:
 //!
-//! | health | `DIR/LEAF` | `DIR/_down/LEAF` |
+//! | health | `DIR/LEAF` | the `reason` |
 //! | --- | --- | --- |
 //! | up | the value | absent |
 //! | down | absent | since when, and why |
@@ -12,22 +12,33 @@
 
 mod check;
 mod health;
+mod reason;
 mod settings;
+mod v2_keys;
 
 use super::descendants::reap_orphans;
 use super::failure::{print_stderr, print_warning};
 use crate::net::backoff::RenewalSchedule;
 use crate::text::printable;
 use crate::transfer::point::now_ms;
-use health::{Health, Tally, reason_key, reason_value};
+use health::{Health, Tally, reason_value};
+pub(crate) use reason::Reason;
+#[cfg(feature = "v3")]
+pub(crate) use reason::ReasonKey;
 use settings::Check;
 pub(crate) use settings::{FLAGS, Settings};
 use std::future::pending;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
+pub(crate) use v2_keys::{HiddenReason, V2Keys};
 
 /// How much of the value of another writer is shown, in characters.
 const VALUE_CHARS_MAX: usize = 100;
+
+/// The shortest time between two changes of the reason, unless the TTL is shorter. An output that has a time in
+/// it would otherwise fill the history and the log.
+const REASON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The requests of one API. Errors are texts for the user.
 pub(crate) trait Registry {
@@ -59,18 +70,19 @@ pub(crate) trait Entry {
 /// Announces a service until it is `stopped`, and then deletes its keys.
 pub(crate) async fn run<R: Registry>(
     registry: &R,
+    reason: impl Reason,
     key: &str,
     value: &str,
     settings: &Settings,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), String> {
     let (sender, health) = watch::channel(Health::Unknown);
-    let (service, reason, report) = (registry.entry(key, value), None, String::new());
+    let (service, report) = (registry.entry(key, value), String::new());
     let announcer = Announcer { registry, key, value, settings, service, reason, report, rival: None };
     // The end of the checks closes the channel, and so ends the announcer.
     let checks = async move {
         tokio::select! {
-            () = run_checks(settings.check.as_ref(), &sender) => {}
+            () = run_checks(settings, &sender) => {}
             () = stopped => {}
         }
         drop(sender);
@@ -79,36 +91,36 @@ pub(crate) async fn run<R: Registry>(
 }
 
 /// Sends each change of the health. Never completes.
-async fn run_checks(settings: Option<&Check>, health: &watch::Sender<Health>) {
-    let Some(Check { command, interval, timeout, failures }) = settings else {
+async fn run_checks(settings: &Settings, health: &watch::Sender<Health>) {
+    let Some(Check { command, interval, timeout, failures }) = &settings.check else {
         health.send_replace(Health::Up);
         return pending().await;
     };
-    let mut tally = Tally::new(*failures);
+    let mut tally = Tally::new(*failures, REASON_INTERVAL.min(settings.ttl));
     loop {
         reap_orphans();
         let started = Instant::now();
-        if let Some(changed) = tally.add(check::run(command, *timeout).await, now_ms()) {
+        if let Some(changed) = tally.add(check::run(command, *timeout).await, now_ms(), Instant::now()) {
             health.send_replace(changed);
         }
         sleep(interval.saturating_sub(started.elapsed())).await;
     }
 }
 
-struct Announcer<'a, R: Registry> {
+struct Announcer<'a, R: Registry, D: Reason> {
     registry: &'a R,
     key: &'a str,
     value: &'a str,
     settings: &'a Settings,
     service: R::Entry,
-    reason: Option<R::Entry>,
+    reason: D,
     /// The last line on stderr. Only changes are printed, and not every renewal.
     report: String,
     /// The other value of the last warning.
     rival: Option<String>,
 }
 
-impl<R: Registry> Announcer<'_, R> {
+impl<R: Registry, D: Reason> Announcer<'_, R, D> {
     /// Runs until `health` is closed. Requests are never interrupted, because it would be unknown
     /// whether a key exists.
     async fn follow(mut self, mut health: watch::Receiver<Health>) -> Result<(), String> {
@@ -116,13 +128,13 @@ impl<R: Registry> Announcer<'_, R> {
         while is_open {
             let present = health.borrow_and_update().clone();
             is_open = match present {
-                Health::Down { since_ms, reason } => self.stay_down(since_ms, &reason, &mut health).await,
+                Health::Down { since_ms, reason } => self.stay_down(since_ms, reason, &mut health).await,
                 _ => self.stay_up(&mut health).await,
             };
         }
         let released = self.service.release().await;
-        if let (Ok(()), Some(reason)) = (&released, &mut self.reason) {
-            _ = reason.release().await;
+        if released.is_ok() {
+            self.reason.release().await;
         }
         released
     }
@@ -139,7 +151,7 @@ impl<R: Registry> Announcer<'_, R> {
             }
             self.warn_about_rival();
             if kept.is_ok() && std::mem::take(&mut may_have_reason) {
-                self.delete_reason().await;
+                self.reason.delete().await;
             }
 
             // Another announcer of this key deletes it when it stops.
@@ -157,7 +169,12 @@ impl<R: Registry> Announcer<'_, R> {
     }
 
     /// Deletes the key, and keeps the reason until the health changes. Returns whether the announcer goes on.
-    async fn stay_down(&mut self, since_ms: u64, reason: &str, health: &mut watch::Receiver<Health>) -> bool {
+    async fn stay_down(
+        &mut self,
+        since_ms: u64,
+        mut reason: String,
+        health: &mut watch::Receiver<Health>,
+    ) -> bool {
         let mut schedule = RenewalSchedule::new(self.settings.ttl);
         while let Err(error) = self.withdraw().await {
             self.report(&format!("cannot be deleted, trying again: {error}"));
@@ -166,25 +183,28 @@ impl<R: Registry> Announcer<'_, R> {
                 () = sleep_until(schedule.after_failure()) => {}
             }
         }
-        self.report(&format!("is not registered, because the check fails: {reason}"));
-        if !self.settings.stores_reason {
-            return health.changed().await.is_ok();
-        }
 
-        let key = reason_key(self.key);
-        let entry = self.reason.insert(self.registry.entry(&key, &reason_value(since_ms, reason)));
         let mut has_warned = false;
         loop {
-            let next = entry.keep().await.unwrap_or_else(|error| {
-                if !std::mem::replace(&mut has_warned, true) {
-                    print_warning(&format!("cannot store the reason in {key}: {error}"));
-                }
-                Instant::now() + self.settings.ttl / 3
-            });
+            self.report(&format!("is not registered, because the check fails: {reason}"));
+            let mut next = None;
+            if self.settings.stores_reason {
+                next =
+                    Some(self.reason.keep(&reason_value(since_ms, &reason)).await.unwrap_or_else(|error| {
+                        if !std::mem::replace(&mut has_warned, true) {
+                            print_warning(&error);
+                        }
+                        Instant::now() + self.settings.ttl / 3
+                    }));
+            }
             tokio::select! {
                 biased;
-                changed = health.changed() => return changed.is_ok(),
-                () = sleep_until(next) => {}
+                changed = health.changed() => match (changed, health.borrow_and_update().clone()) {
+                    // The key is not withdrawn again, because a successor may have written it.
+                    (Ok(()), Health::Down { since_ms: same, reason: newer }) if same == since_ms => reason = newer,
+                    (changed, _) => return changed.is_ok(),
+                },
+                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
             }
         }
     }
@@ -193,14 +213,6 @@ impl<R: Registry> Announcer<'_, R> {
     async fn withdraw(&mut self) -> Result<(), String> {
         self.service.release().await?;
         self.registry.delete(self.key, Some(self.value)).await
-    }
-
-    /// After an error, the reason expires by itself.
-    async fn delete_reason(&mut self) {
-        _ = match self.reason.take() {
-            Some(mut own) => own.release().await,
-            None => self.registry.delete(&reason_key(self.key), None).await,
-        };
     }
 
     /// Warns once for each other value, because two announcers replace each other at every renewal.

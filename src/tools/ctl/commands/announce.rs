@@ -4,13 +4,16 @@ use super::watch;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::v3::etcdserverpb::request_op::Request;
-use crate::tools::cli::announcer::{self, Entry, Registry, Settings};
+use crate::tools::cli::announcer::{
+    self, Entry, HiddenReason, Reason, ReasonKey, Registry, Settings, V2Keys,
+};
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::ctl::cluster::Limited;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, FAILED, Result};
 use crate::tools::ctl::methods::{LEASE_REVOKE, RANGE, TXN};
 use crate::tools::ctl::settings::COMMAND_TIMEOUT;
+use crate::tools::lookup::DOWN;
 use crate::v3_client::{Caller as _, Registration};
 use bytes::Bytes;
 use std::time::Duration;
@@ -21,9 +24,9 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 const NOTES: &str = "\
 It writes exactly KEY, renews its lease after a third of the TTL, and deletes it on SIGTERM or CTRL+C. While \
-the check of the key /DIR/NAME fails, /DIR/_down/NAME says since when, and has the last line of the check's \
-output. Programs that read all keys of the prefix see that key; --no-reason turns it off. A key without a leading \
-/ has no such key, because Traefik would reject its whole configuration.";
+the check of the key /DIR/NAME fails, the hidden key /DIR/_down/NAME says since when, and has the last line of \
+the check's output. Programs that list /DIR/ do not see it. Only the v2 API can hide a key; without it, the key is \
+/_down/DIR/NAME. A key without a leading / has no such key.";
 
 pub(super) const COMMAND: Command = Command::new(
     "announce KEY VALUE",
@@ -44,7 +47,8 @@ async fn run(context: &Context<'_>) -> Result {
     let cluster = context.lasting_cluster().await?;
     // Leaves a frozen member while there is still time to ask another one.
     let patience = (settings.ttl / 4).clamp(PATIENCE_MIN, COMMAND_TIMEOUT);
-    let calls = cluster.limited(cluster.settings.command_timeout.unwrap_or(patience));
+    let patience = cluster.settings.command_timeout.unwrap_or(patience);
+    let calls = cluster.limited(patience);
 
     // A wrong password or certificate must end the command. An outage must not.
     let probe = pb::RangeRequest { key: bytes(key), serializable: true, ..Default::default() };
@@ -55,12 +59,63 @@ async fn run(context: &Context<'_>) -> Result {
         return Err(error.with_code(BAD_CONNECTION));
     }
     let leases = Leases { calls, ttl: settings.ttl };
-    let announced = announcer::run(&leases, key, value, &settings, stop_signal()?);
+    let v2_keys = cluster.v2_client(patience).map(|client| V2Keys::new(client, settings.ttl));
+    let reason = UnlistedReason {
+        hidden: v2_keys.as_ref().map(|keys| HiddenReason::new(keys, key)),
+        outside: ReasonKey::new(&leases, format!("/{DOWN}{key}")),
+        is_hidden: None,
+    };
+    let announced = announcer::run(&leases, reason, key, value, &settings, stop_signal()?);
     Box::pin(announced).await.map_err(|error| Error::new(FAILED, error))
 }
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
+}
+
+/// Keeps the reason out of every list of the service's prefix, because libraries take each key there for an
+/// instance. The hidden key is preferred, because the permission for that prefix covers it.
+struct UnlistedReason<'a> {
+    hidden: Option<HiddenReason<'a>>,
+    outside: ReasonKey<'a, Leases<'a>>,
+    /// `None` until a member has answered, and again when the service is up.
+    is_hidden: Option<bool>,
+}
+
+impl<'a> UnlistedReason<'a> {
+    /// Returns `None` if the reason belongs outside the prefix.
+    async fn choose(&mut self) -> std::result::Result<Option<&mut HiddenReason<'a>>, String> {
+        let Some(hidden) = &mut self.hidden else { return Ok(None) };
+        if self.is_hidden.is_none() {
+            self.is_hidden = Some(hidden.is_possible().await?);
+        }
+        Ok((self.is_hidden == Some(true)).then_some(hidden))
+    }
+}
+
+impl Reason for UnlistedReason<'_> {
+    async fn keep(&mut self, value: &str) -> std::result::Result<Instant, String> {
+        match self.choose().await? {
+            Some(hidden) => hidden.keep(value).await,
+            None => self.outside.keep(value).await,
+        }
+    }
+
+    async fn release(&mut self) {
+        if let Some(hidden) = &mut self.hidden {
+            hidden.release().await;
+        }
+        self.outside.release().await;
+    }
+
+    async fn delete(&mut self) {
+        match self.choose().await {
+            Ok(Some(hidden)) => hidden.delete().await,
+            Ok(None) => self.outside.delete().await,
+            Err(_) => {}
+        }
+        self.is_hidden = None;
+    }
 }
 
 struct Leases<'a> {

@@ -1,5 +1,5 @@
 //! `setdir`: creates a directory, and replaces an existing key. If the directory exists, the server
-//! returns error 102. The help text is from etcd, and is wrong about this.
+//! returns error 102.
 
 use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context, TTL};
@@ -7,7 +7,7 @@ use crate::v2_client::SetOptions;
 
 pub(in crate::tools::v2) const COMMAND: Command = Command::new(
     "setdir",
-    "create a new directory or update an existing directory TTL",
+    "create a new directory; updatedir changes the TTL of an existing one",
     "<key>",
     |context| Box::pin(run(context)),
 )
