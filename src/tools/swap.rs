@@ -130,6 +130,7 @@ fn ctl(config: &Config) -> std::io::Result<Command> {
         std::env::var_os("ETCDCTL_ENDPOINTS").filter(|given| !given.as_encoded_bytes().contains(&b','));
     let endpoint =
         given.or_else(|| config.advertise_client_urls.first().map(|url| OsString::from(url.as_str())));
+    crate::tools::cli::descendants::keep_exit_statuses()?;
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("ctl")

@@ -1,19 +1,23 @@
 """A job behaves the same under each lock command and without a lock, and it stops when its lock is lost."""
 
+import contextlib
 import fcntl
+import itertools
 import os
 import pathlib
 import pty
 import re
+import shutil
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from signal import SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH
 
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import MOUNTS, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import is_running
-from locking import COMMANDS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
+from locking import COMMANDS, LOCKS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
 
 # Longer than the tool delays a signal, in seconds. A repeated signal arrives within this time.
 SETTLE = 0.6
@@ -33,6 +37,7 @@ WITH_WORKER = ["sh", "-c", f"{TRAPS}; exec 3<&0; perl -e '{REPORT}' worker <&3 &
 CLEANS_UP = ["bash", "-c", f"trap 'sleep {SETTLE} && echo clean' EXIT; {SLEEP}"]
 CLEANS_UP_LATER = ["sh", "-c", f"trap '(sleep {SETTLE} && echo clean) & exit 3' TERM; {SLEEP} & wait"]
 STOPS_WORKER = ["sh", "-c", f"trap 'kill $!; sleep 0.1; exit 3' TERM; exec 3<&0; perl -e '{REPORT}' worker <&3 & wait"]
+EXITS = ["perl", "-e", '$| = 1; print "ready\\n"; <STDIN>; exit 7']
 # Becomes the leader of a process group, as `timeout` does.
 OWN_GROUP = ["perl", "-e", "setpgrp; exec @ARGV"]
 
@@ -65,6 +70,8 @@ CASES = [
     Case("a hangup", WITH_WORKER, "command-HUP worker-HUP", Run.signal_group, (SIGHUP,)),
     Case("nohup", ["sh", "-c", "echo ready; read line; echo alive"], "alive", Run.signal_group, (SIGHUP,), launcher=("nohup",)),
     Case("a handler under nohup", ["env", "--default-signal", *REPORTER], "command-HUP", signals=(SIGHUP,), launcher=("nohup",)),
+    Case("SIGCHLD ignored", EXITS, "", exit_code=7, launcher=("env", "--ignore-signal=CHLD")),
+    Case("SIGCHLD blocked", EXITS, "", exit_code=7, launcher=("env", "--block-signal=CHLD")),
     Case("cleanup after kill", CLEANS_UP, "clean", Run.signal_main, (SIGTERM,), 143),
     Case("cleanup after a stop of the unit", CLEANS_UP, "clean", Run.signal_all, (SIGTERM,), 143),
     Case("cleanup after Ctrl-C", CLEANS_UP, "clean", Run.signal_group, (SIGINT,), 130),
@@ -203,3 +210,82 @@ def without_a_cluster(ctx):
         for run in runs:
             wait_for_end_of_job(run)
             expect_equal(run.words()[1:], signals, f"the signals before SIGKILL for {run}")
+
+
+def processes_of(program):
+    """The running processes of a program."""
+    found = []
+    for path in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):
+            found += [int(path.parent.name)] if path.read_bytes().startswith(bytes(program) + b"\0") else []
+    return found
+
+
+@check("lock-jobs-that-proc-hides", needs=[MOUNTS])
+def hidden_jobs(ctx):
+    """`hidepid` hides a process whose program the user may not read. An outer `/proc` has other process IDs."""
+    [member] = ctx.static_cluster(1)
+    place = pathlib.Path(tempfile.mkdtemp())
+    ctx.cleanups.append(lambda: shutil.rmtree(place))
+    place.chmod(0o755)
+    (place / "quorate").touch()
+    hide = f"mount -t proc -o hidepid=2 proc /proc && mount --bind {ctx.programs['quorate']} {place}/quorate && "
+    as_nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+    # Process 1 outlives the tool, because its end would kill the job.
+    inner = ["unshare", "--pid", "--kill-child", "sh", "-c", '"$@"; sleep 100', "sh"]
+    hosts = {"hidepid": as_nobody, "outer": inner, "both": [*inner, *as_nobody]}
+    ends = {"deleted": "v2 lock", "tool": "ctl lock", "supervisor": "ctl lock"}
+    # The command has a child and a grandchild, and only SIGKILL ends them.
+    script = '$| = 1; $SIG{TERM} = sub { print "TERM\\n" }; fork or fork or print "ready\\n"; sleep 1 for 1..100'
+
+    for (host, launcher), (end, command) in itertools.product(hosts.items(), ends.items()):
+        job, name = place / f"{host}-{end}", f"/{host}-{end}"
+        shutil.copy(shutil.which("perl"), job)
+        job.chmod(0o711)
+        line = [place / "quorate", *lock_line(ctx, member, command, name, "--ttl=600")[1:]]
+        run = Run(ctx, ["unshare", "--mount", "sh", "-c", hide + 'exec "$@"', "sh", *launcher, *line, job, "-e", script])
+        run.wait_for_words()
+        expect_equal(len(processes_of(job)), 3, f"the processes of {run}")
+        tool, supervisor = [pid for pid in run.tree() if os.readlink(f"/proc/{pid}/exe") == str(place / "quorate")]
+        os.kill(tool, SIGTERM)
+        expect_equal(run.wait_for_words(2), ["ready", "TERM"], f"the forwarded signal on {host}")
+        if end == "deleted":
+            ctx.http("DELETE", member.key(name, recursive="true"))
+        else:
+            os.kill(tool if end == "tool" else supervisor, SIGKILL)
+        eventually(lambda job=job: not processes_of(job), PATIENCE, f"the end of {run}")
+
+
+@check("lock-jobs-spare-other-processes")
+def other_processes(ctx):
+    """The tool inherits a child from its shell, and later an orphan from another child."""
+    [member] = ctx.static_cluster(1)
+    for command, end in zip(LOCKS, ("deleted", "supervisor"), strict=True):
+        go = ctx.dir / end
+        before = f'sleep 100 & echo $!; (until test -e {go}; do sleep 0.1; done; sleep 100 & echo $!) & exec "$@"'
+        line = lock_line(ctx, member, command, key_of(command), "--ttl=600")
+        run = Run(ctx, ["sh", "-c", before, "sh", *line, "sh", "-c", "echo $PPID $$; exec sleep 100"])
+        tunnel, supervisor, job = run.wait_for_words(3)
+        go.touch()
+        orphan = run.wait_for_words(4)[-1]
+        # The tool looks at its children once a second.
+        time.sleep(3)
+        if end == "deleted":
+            ctx.http("DELETE", member.key(key_of(command), recursive="true"))
+        else:
+            os.kill(int(supervisor), SIGKILL)
+        run.exit_code()
+        expect_equal([is_running(pid) for pid in (tunnel, orphan, job)], [True, True, False], f"what runs after {run}")
+
+
+@check("commands-get-exit-codes-with-sigchld-ignored")
+def ignored_sigchld(ctx):
+    [member] = ctx.static_cluster(1)
+    ctx.put(member, "/services/web/1", "10.0.0.1:80")
+    tool = ["env", "--ignore-signal=CHLD", ctx.programs["quorate"]]
+    for name, arguments, text in (
+        ("v2", ["announce", "/a", "v", "--check", "true"], "is registered"),
+        ("follow", ["/services/web", "--", "sh", "-c", "exit 7"], "exit status: 7"),
+        ("ctl", ["watch", "--rev=1", "/services/web/1", "--", "sh", "-c", "exit 7"], "exit status: 7"),
+    ):
+        Run(ctx, [*tool, name, "--endpoints", member.url, *arguments]).wait_for_error(text)

@@ -1,6 +1,6 @@
 //! One run of the command of `quorate follow`.
 
-use crate::tools::cli::descendants::reap_orphans;
+use crate::tools::cli::descendants::{keep_exit_statuses, reap_orphans};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
@@ -38,6 +38,7 @@ pub(super) async fn run(
     stop: &CancellationToken,
 ) -> Result<(), Failed> {
     reap_orphans();
+    keep_exit_statuses().map_err(Failed::Wait)?;
     let mut child = Command::new(program)
         .args(arguments)
         .stdin(file_with(input).map_err(Failed::Input)?)

@@ -1,6 +1,7 @@
 //! Runs the command of `--check`, and says why it has failed.
 
 use crate::text::printable;
+use crate::tools::cli::descendants::keep_exit_statuses;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::pin::pin;
@@ -39,6 +40,7 @@ async fn execute(
     stdout: &mut Vec<u8>,
     stderr: &mut Vec<u8>,
 ) -> io::Result<Option<ExitStatus>> {
+    keep_exit_statuses()?;
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
         .stdin(Stdio::null())

@@ -8,9 +8,10 @@
 //! ```
 //!
 //! The tool controls the supervisor through a `channel`. `options` has the flags that the commands
-//! share, and `waiting` reports a busy lock.
+//! share, and `waiting` reports a busy lock. `foreign` knows the tool's other children.
 
 mod channel;
+mod foreign;
 pub(crate) mod options;
 mod run;
 pub(crate) mod supervisor;

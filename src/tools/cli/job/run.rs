@@ -1,6 +1,7 @@
 //! The tool's side of a job: it renews the lock, and tells the supervisor how long the job may run.
 
 use super::channel::{Deadlines, Order, ToSupervisor};
+use super::foreign::ForeignChildren;
 use super::supervisor;
 use super::witness::Witness;
 use crate::embed::Lost;
@@ -10,6 +11,7 @@ use crate::tools::cli::descendants;
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
 use crate::tools::cli::flags::Parsed;
 use crate::tools::cli::signals::Signals;
+use rustix::process::Pid;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -91,6 +93,9 @@ impl Job {
 
     /// Runs the job until it ends or the lock is lost. The caller then releases the lock.
     pub(crate) async fn run(&self, lock: &mut impl HeldLock, signals: &mut Signals) -> io::Result<Outcome> {
+        descendants::keep_exit_statuses()?;
+        let mut foreign = ForeignChildren::find();
+
         // The supervisor must inherit the ignored signals, and the witness must not.
         let (channel, far_end) = ToSupervisor::open()?;
         let mut supervisor = self.spawn_supervisor(lock, far_end)?;
@@ -98,9 +103,11 @@ impl Job {
         let mut witness = Witness::start(&self.command).await;
         channel.send(&Order::Start { deadlines: deadlines(lock), wait_background: self.wait_background });
 
+        let supervisor_pid = supervisor.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let lost = tokio::select! {
             lost = renew_during_job(lock, &channel) => lost,
             never = witness.relay(signals, &channel) => match never {},
+            never = foreign.track(supervisor_pid) => match never {},
         };
         let mut limit = BootTime::NEVER;
         if let Some(lost) = &lost {
@@ -115,11 +122,15 @@ impl Job {
             limit = kill.max(now) + SKEW;
         }
 
-        let code = limit.limit(supervisor.wait()).await.and_then(|status| status.ok()?.code());
+        let status = tokio::select! {
+            status = limit.limit(descendants::wait_for(&mut supervisor)) => status,
+            never = foreign.track(supervisor_pid) => match never {},
+        };
+        let code = status.and_then(|status| status.ok()?.code());
         witness.stop().await;
         // If the supervisor was killed or stopped, the job still runs.
         if lost.is_some() || code.is_none() {
-            let left = descendants::kill_all().await;
+            let left = descendants::kill_all(foreign.pids()).await;
             if left > 0 {
                 print_stderr(format_args!("not permitted to stop {left} processes of the command"));
             }

@@ -7,7 +7,7 @@
 use super::channel::{Deadlines, Order, ToTool};
 use crate::system::boot_time::BootTime;
 use crate::text::printable;
-use crate::tools::cli::descendants::{self, Process};
+use crate::tools::cli::descendants::{self, CHILD_POLL, Process};
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
 use crate::tools::cli::signals::{SIGNALED, Signals, forwarded};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
@@ -18,6 +18,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, timeout_at};
 
 /// The first argument of a supervisor. The command follows.
 pub(super) const NAME: &str = "supervise";
@@ -53,11 +54,10 @@ async fn supervise(program: &OsString, args: &[OsString]) -> io::Result<u8> {
     }
 
     crate::system::adopt_orphans()?;
-    let group = Process::read(process::getpid()).map(|own| own.group);
+    let group = descendants::own_group();
     let child_ended = unix::signal(SignalKind::child())?;
     let mut signals = Signals::unless_ignored(forwarded())?;
-    let command =
-        spawn_and_detach(Command::new(program).args(args).stdin(stdin), group.and_then(Pid::from_raw))?;
+    let command = spawn_and_detach(Command::new(program).args(args).stdin(stdin), group)?;
     // The command has inherited the ignored signals. From here on, an error must not end the supervision.
     _ = signals.listen_for_job();
 
@@ -96,10 +96,12 @@ impl Events {
         let mut command_ended = BootTime::NEVER;
         let mut own_signals = BTreeSet::new();
         let (mut is_lost, mut has_named) = (false, false);
+        let mut next_poll = Instant::now() + CHILD_POLL;
         loop {
             tokio::select! {
                 biased;
-                _ = self.child_ended.recv() => {
+                _ = timeout_at(next_poll, self.child_ended.recv()) => {
+                    next_poll = Instant::now() + CHILD_POLL;
                     if !job.reap() {
                         return;
                     }
@@ -139,7 +141,7 @@ impl Events {
                 }
             }
         }
-        descendants::kill_all().await;
+        descendants::kill_all(None).await;
         job.reap();
     }
 }
@@ -148,7 +150,7 @@ impl Events {
 struct Processes {
     command: Pid,
     /// The tool's process group.
-    group: Option<i32>,
+    group: Option<Pid>,
     /// Set when the command has ended.
     status: Option<WaitStatus>,
     /// The processes that were running when only the command got SIGTERM. Later ones are its cleanup.
@@ -156,15 +158,24 @@ struct Processes {
 }
 
 impl Processes {
+    /// Includes the command, whatever `/proc` shows.
+    fn list(&self) -> Vec<Process> {
+        let mut found = descendants::list(&[]);
+        if self.status.is_none() && found.iter().all(|process| process.pid != self.command) {
+            found.insert(0, Process::hidden_child(self.command));
+        }
+        found
+    }
+
     /// Sends a signal to the command, unless it already has it. The background processes take the
     /// place of a command that has ended.
     fn forward(&mut self, signal: Signal, reached_group: bool) {
         let is_stop = matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT);
-        let mut missed = descendants::list();
-        missed.retain(|process| !reached_group || Some(process.group) != self.group);
+        let mut missed = self.list();
+        missed.retain(|process| !reached_group || !process.is_in_group(self.group));
         let (targets, others): (Vec<_>, Vec<_>) = missed.into_iter().partition(|it| match self.status {
             None => it.pid == self.command,
-            Some(_) => is_stop || it.parent == Some(process::getpid()),
+            Some(_) => is_stop || it.is_child,
         });
         for target in targets {
             target.signal(signal);
@@ -176,7 +187,9 @@ impl Processes {
 
     fn terminate_all(&mut self) {
         self.unterminated.clear();
-        descendants::signal_all(Signal::TERM);
+        for process in self.list() {
+            process.signal(Signal::TERM);
+        }
     }
 
     /// Reaps the children that have ended. Returns whether any process of the job is left.
@@ -199,8 +212,10 @@ impl Processes {
     /// A shell that gets SIGTERM abandons its children, which would keep the lock. But a command that
     /// has handled the signal may have passed it on, so a child with a handler may be cleaning up.
     fn terminate_abandoned(&mut self, command: WaitStatus) {
+        let running = if self.unterminated.is_empty() { Vec::new() } else { self.list() };
         for process in self.unterminated.drain(..) {
-            if (command.signaled() || !process.handles(Signal::TERM)) && process.is_running() {
+            let is_running = running.iter().any(|now| now.is_same(&process));
+            if (command.signaled() || !process.handles(Signal::TERM)) && is_running {
                 process.signal(Signal::TERM);
             }
         }
@@ -208,9 +223,9 @@ impl Processes {
 }
 
 fn name_background_processes() {
-    let processes = descendants::list();
+    let processes = descendants::list(&[]);
     let named = processes.iter().take(NAMED_PROCESSES_MAX);
-    let mut names: Vec<String> = named.map(|it| format!("{} ({})", it.name, it.pid.as_raw_pid())).collect();
+    let mut names: Vec<String> = named.map(|it| format!("{} ({})", it.name(), it.pid.as_raw_pid())).collect();
     if processes.len() > names.len() {
         names.push(format!("and {} more", processes.len() - names.len()));
     }

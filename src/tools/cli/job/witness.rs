@@ -9,6 +9,7 @@
 //! shell, all signals are forwarded.
 
 use super::channel::{Order, ToSupervisor};
+use crate::tools::cli::descendants;
 use crate::tools::cli::signals::{self, Signals};
 use rustix::process::Signal;
 use std::collections::VecDeque;
@@ -86,7 +87,8 @@ impl Witness {
     /// Reaps the witness, because process 1 of a container may not.
     pub(super) async fn stop(self) {
         if let Some(mut shell) = self.0 {
-            _ = shell.kill().await;
+            _ = shell.start_kill();
+            _ = descendants::wait_for(&mut shell).await;
         }
     }
 

@@ -296,6 +296,7 @@ impl Watch {
     async fn run_program(&self, revision: i64, event: &Event) -> Result {
         let [program, args @ ..] = self.program.as_slice() else { return Ok(()) };
         let pair = event.kv.clone().unwrap_or_default();
+        crate::tools::cli::descendants::keep_exit_statuses()?;
         let ended = tokio::process::Command::new(OsStr::from_bytes(program))
             .args(args.iter().map(|arg| OsStr::from_bytes(arg)))
             .env("ETCD_WATCH_REVISION", revision.to_string())
