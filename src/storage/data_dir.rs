@@ -1,13 +1,13 @@
 //! The data directory: its lock, the identity, and other small files.
 
+use crate::system::file_lock::{open_for_lock, try_lock_strongest};
 use crate::text::setting::Audience;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::FlockOperation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::checkpoint::Checkpoints;
@@ -82,7 +82,7 @@ impl DataDir {
         };
         layout::check_no_hidden_data(path, None, AUDIENCE)?;
         let lock_path = member.join("lock");
-        let lock = files::options().read(true).open(&lock_path).context("opening", &lock_path)?;
+        let lock = open_for_lock(&files::options(), &lock_path).context("opening", &lock_path)?;
         lock_exclusively(&lock, &lock_path)?;
         let log = LogDir::find(&member, None, AUDIENCE)?.path;
         Ok(DataDir { member, log, _lock: lock })
@@ -304,20 +304,20 @@ pub(super) fn take_lock(path: &Path) -> Result<File, StorageError> {
 
 fn lock_exclusively(lock: &File, path: &Path) -> Result<(), StorageError> {
     let start = Instant::now();
-    let try_lock = || rustix::fs::flock(lock, FlockOperation::NonBlockingLockExclusive);
+    let try_lock = || try_lock_strongest(lock);
     let mut result = try_lock();
-    while result == Err(rustix::io::Errno::WOULDBLOCK) && start.elapsed() < LOCK_TIMEOUT {
+    while matches!(result, Err(TryLockError::WouldBlock)) && start.elapsed() < LOCK_TIMEOUT {
         std::thread::sleep(Duration::from_millis(10));
         result = try_lock();
     }
     match result {
         Ok(()) => Ok(()),
-        Err(rustix::io::Errno::WOULDBLOCK) => {
+        Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
             let _ = lock.take(16).read_to_string(&mut text);
             Err(StorageError::Locked { path: path.to_path_buf(), pid: text.trim().parse().ok() })
         }
-        Err(errno) => Err(StorageError::io("locking", path, errno.into())),
+        Err(TryLockError::Error(error)) => Err(StorageError::io("locking", path, error)),
     }
 }
 

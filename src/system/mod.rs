@@ -3,6 +3,7 @@
 //! Code that reads `/proc` and `/sys` needs nothing here, because it expects missing files.
 
 pub(crate) mod boot_time;
+pub(crate) mod file_lock;
 pub(crate) mod named_file;
 pub(crate) mod supervisor;
 pub(crate) mod thread_state;

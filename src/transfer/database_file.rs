@@ -4,6 +4,7 @@ use super::bolt::{Reader, Writer, invalid};
 use super::progress::Progress;
 use crate::proto::etcd::KeyValue;
 use crate::storage::sync_parent;
+use crate::system::file_lock::open_for_lock;
 use crate::system::named_file::{self, Access};
 use bytes::Buf as _;
 use prost::Message as _;
@@ -30,7 +31,7 @@ pub(crate) struct Status {
 
 /// Reads the whole file. Waits at most `timeout` for an etcd that uses it.
 pub(crate) fn status(path: &Path, timeout: Duration) -> io::Result<Status> {
-    let file = Reader::new(open_locked(path, File::try_lock_shared, timeout)?)?;
+    let file = Reader::new(open_shared(path, timeout)?)?;
     let version =
         String::from_utf8_lossy(&file.get("meta", "storageVersion")?.unwrap_or_default()).into_owned();
     let (mut status, mut keys) =
@@ -70,7 +71,7 @@ pub(crate) struct KeysHash {
 
 /// Hashes the history of the keys up to a revision, or with 0 up to the last one, as etcd does.
 pub(crate) fn hash_keys(path: &Path, until: i64, timeout: Duration) -> io::Result<KeysHash> {
-    let file = Reader::new(open_locked(path, File::try_lock_shared, timeout)?)?;
+    let file = Reader::new(open_shared(path, timeout)?)?;
     let revision_of = |mut bytes: &[u8]| bytes.try_get_i64().map_err(|_| invalid("a revision is invalid"));
     let noted = |name| file.get("meta", name)?.map_or(Ok(-1), |value| revision_of(&value));
     let compacted = noted("finishedCompactRev")?.max(noted("scheduledCompactRev")?);
@@ -110,7 +111,7 @@ pub(crate) fn hash_keys(path: &Path, until: i64, timeout: Duration) -> io::Resul
 /// Replaces the file atomically by one without free pages. Returns the old and the new size, in bytes.
 pub(crate) fn defragment(path: &Path, timeout: Duration) -> io::Result<(u64, u64)> {
     let path = &path.canonicalize()?;
-    let old = open_locked(path, File::try_lock, timeout)?;
+    let old = open_locked(|| open_for_lock(&File::options(), path), File::try_lock, timeout)?;
     let (before, old) = (old.metadata()?, Reader::new(old)?);
     // etcd removes a file with this prefix if a crash has left it.
     let new = tempfile::Builder::new().prefix("db.tmp.").tempfile_in(path.parent().unwrap_or(path))?;
@@ -134,15 +135,19 @@ pub(crate) fn defragment(path: &Path, timeout: Duration) -> io::Result<(u64, u64
     Ok((before.len(), size))
 }
 
+fn open_shared(path: &Path, timeout: Duration) -> io::Result<File> {
+    open_locked(|| named_file::open(path, Access::Seek), File::try_lock_shared, timeout)
+}
+
 fn open_locked(
-    path: &Path,
+    open: impl Fn() -> io::Result<File>,
     lock: fn(&File) -> Result<(), TryLockError>,
     timeout: Duration,
 ) -> io::Result<File> {
     let started = Instant::now();
     loop {
         // A running etcd may replace the file, so each attempt opens it again.
-        let file = named_file::open(path, Access::Seek)?;
+        let file = open()?;
         match lock(&file) {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if started.elapsed() < timeout => std::thread::sleep(LOCK_INTERVAL),

@@ -8,10 +8,11 @@ use crate::server::start::saved_data::etcd_log_to_take_over;
 use crate::server::tls::TlsPorts;
 use crate::server::{StartError, dry_run};
 use crate::storage::{self, DataDir, StorageError};
+use crate::system::file_lock::open_for_lock;
 use crate::transfer::ImportError;
 use crate::transfer::backup::stopped_state;
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -76,8 +77,11 @@ pub(crate) async fn go_back(config: &Config, discards_writes: bool) -> Result<Op
     }
     if etcd_log_to_take_over(config).is_some() && !data_dir.join("proxy").exists() {
         // A waiting member has a shared lock, and an etcd an exclusive one.
-        let is_waiting = File::open(data_dir.join(storage::ETCD_DATABASE))
-            .is_ok_and(|database| database.try_lock().is_err() && database.try_lock_shared().is_ok());
+        let is_waiting =
+            open_for_lock(&File::options(), &data_dir.join(storage::ETCD_DATABASE)).is_ok_and(|database| {
+                matches!(database.try_lock(), Err(TryLockError::WouldBlock))
+                    && database.try_lock_shared().is_ok()
+            });
         return if is_waiting {
             refuse("Quorate still waits to take over here. Stop it".to_owned())
         } else {
