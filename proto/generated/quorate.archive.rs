@@ -40,6 +40,9 @@ pub struct Lineage {
     pub skipped_after: i64,
     #[prost(int64, tag = "5")]
     pub skipped_until: i64,
+    /// The value of the first `state.Founding`, unless that is a recovery; 0 if it is not known.
+    #[prost(fixed64, tag = "6")]
+    pub bootstrap: u64,
 }
 /// The log up to the end of a chunk contains every write that was acknowledged before `wall_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,7 +13,8 @@ pub struct Step {
     pub seen_revision: i64,
     #[prost(int64, tag = "4")]
     pub seen_mod_revision: i64,
-    /// Only on a page, and for a wanted version with a lease: when that was created.
+    /// Only on a page, and for a wanted version with a lease: when that was created. The greatest number for a
+    /// flat one without a lease. The command writes the keys in this order.
     #[prost(int64, tag = "5")]
     pub create_revision: i64,
 }
@@ -65,6 +66,11 @@ pub struct Page {
     /// When `revision` was written, in milliseconds since 1970; 0 if that is not known.
     #[prost(uint64, tag = "7")]
     pub wall_ms: u64,
+    /// The values of the cluster's `state.Founding`s, oldest first, and its cluster time. Members of 0.8.0 send neither.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub foundings: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "9")]
+    pub time_ms: u64,
 }
 /// Steps for keys of one prefix: a request, and the content of a plan.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -81,6 +87,9 @@ pub struct Steps {
     /// Keys whose lease or TTL has ended come back without one.
     #[prost(bool, tag = "5")]
     pub revives: bool,
+    /// The newest founding at the preview; 0 if it is not known. The revisions and deadlines are of that history.
+    #[prost(fixed64, tag = "6")]
+    pub founding: u64,
 }
 /// One result for each step.
 #[derive(Clone, PartialEq, ::prost::Message)]

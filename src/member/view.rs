@@ -23,6 +23,11 @@ pub struct Member {
     pub learner: bool,
 }
 
+/// The random value of a cluster's bootstrap; 0 if these foundings lack it.
+pub(crate) fn bootstrap_of(foundings: &[crate::replica::Founding]) -> u64 {
+    foundings.first().filter(|first| !first.is_recovery).map_or(0, |first| first.value)
+}
+
 /// An immutable snapshot of the applied state. Reading it takes no lock.
 #[derive(Clone, Debug)]
 pub struct View {

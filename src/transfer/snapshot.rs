@@ -9,7 +9,7 @@
 use super::backup::head_of;
 use super::bolt::{Item, Writer};
 use crate::auth::{Auth, Grant, ROOT};
-use crate::member::{Status, View};
+use crate::member::{Handle, View};
 use crate::proto::etcd::{KeyValue, Lease, Permission, Role, User, UserOptions};
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};
@@ -59,9 +59,8 @@ struct Plan<'a> {
 }
 
 impl Snapshot {
-    /// `time` is the cluster time, from which the TTLs count.
-    pub(crate) fn new(view: &View, status: &Status, time: ClusterTime) -> Self {
-        let head = Head { v3: v3_head(&view.store), ..head_of(view, status, time) };
+    pub(crate) fn new(view: &View, member: &Handle) -> Self {
+        let head = Head { v3: v3_head(&view.store), ..head_of(view, member) };
         let auth = if head.auth.is_some() { Arc::clone(&view.summary.auth) } else { Arc::default() };
         Self { head, store: view.store.clone(), auth }
     }

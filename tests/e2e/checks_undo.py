@@ -6,6 +6,7 @@ import http.server
 import json
 import re
 import shlex
+import shutil
 import threading
 import time
 
@@ -403,3 +404,57 @@ def lock_order(ctx):
         undo("/lock/", *source, "--yes")
         created = sorted((int(pair["create_revision"]), key) for key, pair in undo.client.pairs("/lock/").items())
         expect_equal([key for _, key in created], queue, f"the queue after {source}")
+
+
+@check("undo-keeps-what-each-api-sees")
+def both_views(ctx):
+    """Of a key and the keys below it, v2 sees those that came first."""
+    undo = Undo(ctx)
+    client = undo.client
+    client.set("/app/by-v2/host", "h")
+    client.put("/app/leased/host", "h", lease=client.grant(3600))
+    for key in ("/app/db/host", "/app/db", "/app/by-v2", "/app/leased", "/app/file", "/app/file/below"):
+        revision = client.put(key, "v")
+
+    def views():
+        def files(node):
+            return [key for child in node.get("nodes", []) for key in files(child)] if node.get("dir") else [node["key"]]
+
+        return sorted(files(client.v2("GET", "/app", recursive="true"))), client.values("/app/")
+
+    before = views()
+    expect_equal(before[0], ["/app/by-v2/host", "/app/db/host", "/app/file", "/app/leased/host"], "the keys of v2")
+    quorate(ctx, "backup", "--out", ctx.dir / "keys.gz", *endpoints(undo.members))
+    for source in (["--revision", revision + 1], ["--to", revision], ["--from", ctx.dir / "keys.gz"]):
+        client.delete("/app/")
+        client.v2("DELETE", "/app", recursive="true")
+        undo("/app/", *source, "--yes", says="8 restored")
+        expect_equal(views(), before, f"the keys after {source}")
+
+
+@check("undo-in-a-wiped-cluster")
+def wiped_cluster(ctx):
+    """The new cluster has the same ID, but another clock and other revisions."""
+    undo = Undo(ctx)
+    [member], client = undo.members, undo.client
+    archiver = Archiver(ctx, [member]).catch_up()
+    created = client.put("/app/key", "old")
+    client.set("/app/lock", "holder", ttl=3600)
+    quorate(ctx, "backup", "--out", ctx.dir / "keys.gz", *endpoints([member]))
+    quorate(ctx, "ctl", *endpoints([member]), "snapshot", "save", ctx.dir / "keys.db")
+    archiver.catch_up().process.stop()
+    client.v2("DELETE", "/app/lock")
+    sources = [[ctx.dir / "keys.gz"], [ctx.dir / "keys.db"], [archiver.dir, "--to", "latest"]]
+    for number, source in enumerate(sources):
+        undo("/app/", "--from", *source, "--plan", ctx.dir / f"{number}.plan", says="restore /app/lock")
+
+    member.kill()
+    shutil.rmtree(member.data)
+    ctx.wait_healthy([member.start()])
+    expect_equal(client.put("/app/key", "new"), created, "the revision in the new cluster")
+    undo("/app/", "--from", archiver.dir, "--revision", created, "--yes", code=1)
+    undo("--apply", ctx.dir / "0.plan", code=1, says="was bootstrapped or restored since")
+    expect_equal(client.values("/app/"), {"/app/key": "new"}, "the keys after both refusals")
+    for source in sources:
+        expect_equal(listed(undo("/app/", "--from", *source, "--yes"), "ended"), ["/app/lock"], f"the ended keys of {source}")
+    expect_equal(client.values("/app/"), {"/app/key": "old"}, "the keys")

@@ -58,7 +58,7 @@ pub(crate) fn begin(app: &App, view: &View) -> io::Result<BackupStream> {
             "this cluster copies the keys of an etcd; back it up after the cut-over",
         ));
     }
-    Ok(BackupStream::new(view, &app.member.status(), app.member.clock().cluster))
+    Ok(BackupStream::new(view, &app.member))
 }
 
 /// Starts to send a backup of `view`, or of a later state.

@@ -99,7 +99,9 @@ async fn old_versions(
     };
     let now = app.member.clock().cluster;
     let page = thread.run(move |_| page(&view.store, now, (&prefix, &from), past, hidden)).await?;
-    Ok(Page { cluster_id: app.ids().0, ..page.map_err(|error| Failure::new(StatusCode::CONFLICT, error))? })
+    let page = page.map_err(|error| Failure::new(StatusCode::CONFLICT, error))?;
+    let foundings = app.member.foundings().iter().map(|founding| founding.value).collect();
+    Ok(Page { cluster_id: app.ids().0, foundings, time_ms: now.0, ..page })
 }
 
 async fn make_steps(app: &App, caller: &Caller, client: ClientId, body: Bytes) -> Result<Results, Failure> {
@@ -116,6 +118,11 @@ async fn make_steps(app: &App, caller: &Caller, client: ClientId, body: Bytes) -
     let (cluster_id, revision, is_preview) = (app.ids().0, view.store.revision(), steps.is_preview);
     if steps.cluster_id != cluster_id {
         let text = format!("it is in cluster {cluster_id:x}, but the plan is for {:x}", steps.cluster_id);
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
+    if steps.founding != 0 && app.member.foundings().iter().all(|own| own.value != steps.founding) {
+        let text = "its cluster has the same ID as that of the plan, but was bootstrapped or restored since. Run \
+                    `quorate undo --from` with a backup instead";
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
     let (now, rights, bytes_max) = (app.member.clock().cluster, permit.clone(), app.config.max_body_bytes);

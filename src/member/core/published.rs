@@ -63,6 +63,10 @@ impl Published {
         Lineage::new(&past.foundings, past.applied)
     }
 
+    pub(crate) fn foundings(&self) -> Arc<Vec<Founding>> {
+        Arc::clone(&self.past().foundings)
+    }
+
     pub(crate) fn removed_members(&self) -> Arc<BTreeSet<u64>> {
         Arc::clone(&self.past().removed)
     }

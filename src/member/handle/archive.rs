@@ -1,6 +1,7 @@
 //! Passes the state and the log to an archive. The member keeps nothing for it, and never waits for it.
 
 use super::Handle;
+use crate::member::bootstrap_of;
 use crate::member::core::input::DriverInput;
 use crate::member::long_work::on_blocking_thread;
 use crate::member::{BackendError, Consistency, Summary};
@@ -72,7 +73,10 @@ impl Handle {
             let _turn = turn;
             read(&log, after, &summary, confirmation, summary.auth.enabled)
         });
-        Ok(Chunk { cluster_id: self.status().cluster_id, ..chunk.await?? })
+        let chunk = chunk.await??;
+        let lineage =
+            chunk.lineage.map(|lineage| Lineage { bootstrap: bootstrap_of(&self.foundings()), ..lineage });
+        Ok(Chunk { cluster_id: self.status().cluster_id, lineage, ..chunk })
     }
 }
 
@@ -138,5 +142,6 @@ fn lineage_at(log: &Log, index: u64, applied: &Summary) -> Result<Lineage, LogEr
         skipped_after: applied.skipped.0,
         skipped_until: applied.skipped.1,
         previous_wall_ms: log.entry(index)?.map_or(0, |entry| clocks_of(&entry).0),
+        bootstrap: 0,
     })
 }

@@ -25,6 +25,11 @@ impl Handle {
         self.running().map(|running| running.published.lineage()).unwrap_or_default()
     }
 
+    /// Returns the bootstrap and the recoveries of the applied state, oldest first.
+    pub(crate) fn foundings(&self) -> Arc<Vec<crate::replica::Founding>> {
+        self.running().map(|running| running.published.foundings()).unwrap_or_default()
+    }
+
     /// Returns the ids that an operator or a recovery has removed.
     pub(crate) fn removed_members(&self) -> Arc<BTreeSet<u64>> {
         self.running().map(|running| running.published.removed_members()).unwrap_or_default()

@@ -99,7 +99,7 @@ impl Follower {
     /// Returns the pause before the next step.
     async fn step(&mut self) -> Result<Duration, Failure> {
         // The points before the loss of a cluster stay, however long that is ago.
-        self.writer.expire(now_ms().min(self.writer.newest_ms))?;
+        self.writer.expire(now_ms().min(self.writer.newest_ms), log)?;
         // A base counts only when a later chunk shows that the cluster still has the same history.
         let has_base = self.base.as_ref().is_some_and(|job| job.thread.is_finished());
         let asked = Instant::now();

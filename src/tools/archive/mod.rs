@@ -31,9 +31,9 @@ use std::time::Duration;
 pub(crate) struct Args {
     /// The archive directory. An existing archive is resumed
     dir: PathBuf,
-    /// Retention period, such as 12h or 30d
-    #[arg(long, value_name = "TIME", default_value = "7d", env = "QUORATE_ARCHIVE_KEEP", value_parser = parse_keep)]
-    keep: Duration,
+    /// Retention period, such as 12h or 30d. The archive remembers it [default for a new archive: 7d]
+    #[arg(long, value_name = "TIME", env = "QUORATE_ARCHIVE_KEEP", value_parser = parse_keep)]
+    keep: Option<Duration>,
     /// Serve /metrics at this address
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ARCHIVE_LISTEN_METRICS")]
     listen_metrics: Option<String>,
@@ -57,7 +57,8 @@ async fn follow(args: Args) -> Result<(), Failure> {
     let (remote, lag) =
         (Remote::new(&args.connection, "/v2/archive", "the role root")?, Arc::new(Lag::new()));
     let stopped = stop_signal()?;
-    let writer = Writer::open(&args.dir, u64::try_from(args.keep.as_millis()).unwrap_or(u64::MAX))?;
+    let keep_ms = args.keep.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX));
+    let writer = Writer::open(&args.dir, keep_ms)?;
     if let Some(address) = args.listen_metrics.filter(|address| !address.is_empty()) {
         let lag = Arc::clone(&lag);
         start_metrics(&address, move || lag.encode()).await?;

@@ -1,5 +1,6 @@
 //! `quorate undo`: shows the steps, asks, and makes them.
 
+mod origin;
 mod plan;
 mod report;
 mod saved;
@@ -156,9 +157,8 @@ fn applying(args: &Args, plan: &Path) -> String {
 async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<Page, Failure> {
     if let Some(revision) = args.revision {
         let page = if let Some(archive) = &args.from {
-            let cluster_id =
-                Page::decode(remote.call(Method::GET, &no_keys(prefix), Bytes::new()).await?)?.cluster_id;
-            saved::without(archive, revision, prefix, args.hidden, cluster_id)?
+            let present = Page::decode(remote.call(Method::GET, &no_keys(prefix), Bytes::new()).await?)?;
+            saved::without(archive, revision, prefix, args.hidden, present)?
         } else {
             all_pages(&mut remote, prefix, &format!("&without={revision}"), args.hidden).await?
         };
@@ -184,10 +184,10 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
         return Ok(page);
     };
     let records = saved::open(path, args.to)?;
-    let present = all_pages(&mut remote, prefix, "", args.hidden).await?;
-    let mut steps: BTreeMap<_, _> = present.steps.into_iter().map(|step| (step.key.clone(), step)).collect();
+    let mut present = all_pages(&mut remote, prefix, "", args.hidden).await?;
+    let mut steps: BTreeMap<_, _> = present.steps.drain(..).map(|step| (step.key.clone(), step)).collect();
     let mut hidden = 0;
-    for (key, (step, is_shown)) in saved::versions(records, prefix, present.cluster_id)? {
+    for (key, (step, is_shown)) in saved::versions(records, prefix, &present)? {
         if is_shown || args.hidden {
             steps.insert(key, step);
         } else {
@@ -198,7 +198,7 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
     }
     say(&format!("Back to {}:", path.display()))?;
     let steps = steps.into_values().collect();
-    Ok(Page { cluster_id: present.cluster_id, steps, hidden: hidden.max(present.hidden), ..Page::default() })
+    Ok(Page { steps, hidden: hidden.max(present.hidden), ..present })
 }
 
 /// The query for an empty page.
@@ -258,7 +258,9 @@ async fn preview(
     found: Page,
     prefix: Bytes,
 ) -> Result<(Vec<Steps>, usize), Failure> {
-    let template = Steps { cluster_id: found.cluster_id, prefix, revives: args.revive, ..Steps::default() };
+    let founding = found.foundings.last().copied().unwrap_or(0);
+    let template =
+        Steps { cluster_id: found.cluster_id, founding, prefix, revives: args.revive, ..Steps::default() };
     let (mut report, mut progress, mut planned) =
         (Report::new(true, args.verbose), Progress::new("comparing the keys"), Vec::new());
     let mut may_harm_owners = false;
@@ -312,12 +314,13 @@ async fn preview(
             "the history cannot tell whether a directory of these keys had a TTL. If so, they come back without it",
         );
     }
-    // The oldest key of a lock or an election owns it. A plan keeps only the order.
+    // A plan keeps only the order.
     planned.sort_by_key(|step| step.create_revision);
-    for step in &mut planned {
+    let mut batches = plan::batches(&template, planned);
+    for step in batches.iter_mut().flat_map(|batch| &mut batch.steps) {
         step.create_revision = 0;
     }
-    Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed, Outcome::Conflict])))
+    Ok((batches, report.count(&[Outcome::Failed, Outcome::Conflict])))
 }
 
 async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, args: &Args) -> Result<(), Failure> {

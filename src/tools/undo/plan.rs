@@ -7,7 +7,7 @@ use crate::proto::undo::{Step, Steps};
 use crate::system::named_file::{IfExists, OutputFile, PRIVATE};
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames::{self, FrameReader};
-use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS};
+use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS, FLAT_ORDER};
 use prost::Message as _;
 use std::io::Write as _;
 use std::path::Path;
@@ -16,11 +16,14 @@ use std::path::Path;
 const MAGIC: &[u8] = b"quorate undo 1\n";
 
 /// Groups steps into requests like `template`. Deletions come first and in their own requests, because
-/// they may free the name of a directory.
+/// they may free the name of a directory. Flat keys come last and in their own requests, because a member
+/// writes the keys of one request at the same time.
 pub(super) fn batches(template: &Steps, steps: Vec<Step>) -> Vec<Steps> {
     let (deletions, puts): (Vec<_>, Vec<_>) = steps.into_iter().partition(|step| step.wanted.is_none());
+    let (flat, puts): (Vec<_>, Vec<_>) =
+        puts.into_iter().partition(|step| step.create_revision == FLAT_ORDER);
     let mut batches: Vec<Steps> = Vec::new();
-    for steps in [deletions, puts] {
+    for steps in [deletions, puts, flat] {
         let mut bytes = BATCH_BYTES;
         for step in steps {
             bytes += step.encoded_len();

@@ -1,14 +1,16 @@
 //! Finds the keys of a prefix in a backup, a snapshot or an archive.
 
+use super::origin::Origin;
 use crate::proto::state::record::Body;
-use crate::proto::state::{self, Head, Record};
+use crate::proto::state::{self, Head, Membership, Record};
 use crate::proto::undo::{Directory, Page, Step, Version};
-use crate::replica::node_pages;
+use crate::replica::{State, node_pages};
 use crate::store::v3::{Fields, KeyRange};
 use crate::store::{Node, Parts};
 use crate::tools::tool::Failure;
 use crate::transfer::backup::{BackupError, Records};
-use crate::transfer::undo::{Hidden, Past, note_what_is_left, page};
+use crate::transfer::report::warn;
+use crate::transfer::undo::{Hidden, Past, note_what_is_left, page, write_order};
 use crate::transfer::{Point, archive, open_saved};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -26,20 +28,25 @@ pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupE
         (true, None) => wrong("it is an archive; choose a point with --to"),
         (true, Some(point)) => {
             let state = archive::state_at(path, point)?;
-            let head =
-                Record { body: Some(Body::Head(Head { cluster_id: state.cluster_id, ..Head::default() })) };
+            let head = Record { body: Some(Body::Head(head_of(&state))) };
             Ok(Box::new(std::iter::once(head).chain(node_pages(state.store)).map(Ok)))
         }
     }
 }
 
-/// The steps that revert one revision of an archive, for the cluster with this ID.
+/// Has what [`Origin::of`] needs.
+fn head_of(state: &State) -> Head {
+    let membership = Some(Membership { foundings: state.foundings.to_vec(), ..Membership::default() });
+    Head { cluster_id: state.cluster_id, time_ms: state.time.0, membership, ..Head::default() }
+}
+
+/// The steps that revert one revision of an archive. `present` is an empty page from the running cluster.
 pub(super) fn without(
     path: &Path,
     revision: i64,
     prefix: &Bytes,
     hidden: bool,
-    cluster_id: u64,
+    present: Page,
 ) -> Result<Page, Failure> {
     if !archive::is_archive(path) {
         return Err(format!("{} is no archive, so it has no single revisions", path.display()).into());
@@ -47,7 +54,8 @@ pub(super) fn without(
     // Every store keeps the changes of its newest revision.
     let state = archive::state_at(path, Point::Revision(revision))?;
     let hidden = if hidden { Hidden::Included } else { Hidden::Counted };
-    let mut all = Page { cluster_id, ..Page::default() };
+    let origin = Origin::of(&head_of(&state), &present);
+    let mut all = present;
     loop {
         let page = page(&state.store, state.time, (prefix, &all.next), Past::Without(revision), hidden)?;
         all.steps.extend(page.steps);
@@ -58,32 +66,52 @@ pub(super) fn without(
             break;
         }
     }
-    let is_foreign = state.cluster_id != cluster_id;
     drop(state);
     let keys = KeyRange::prefix(prefix.clone());
     archive::visit_revisions(path, Some(Point::Revision(revision)), |later| {
         note_what_is_left(later, &keys, revision, &mut all.steps);
         Ok::<(), BackupError>(())
     })?;
-    // As in `versions`.
-    if is_foreign {
-        for wanted in all.steps.iter_mut().filter_map(|step| step.wanted.as_mut()) {
-            wanted.deadline_plus_one = wanted.deadline_plus_one.min(1);
-            wanted.expiring_above.iter_mut().for_each(|dir| dir.deadline_plus_one = 1);
-        }
+    if origin == Origin::OtherHistory {
+        // A present key is another write, even if its revision is equal.
+        all.steps
+            .iter_mut()
+            .filter(|step| step.seen_mod_revision > 0)
+            .for_each(|step| step.seen_mod_revision = -1);
     }
+    end_foreign_ttls(origin, all.steps.iter_mut());
     Ok(all)
 }
 
-/// Deadlines of another cluster than `cluster_id` mean nothing there, so they count as passed.
-pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Result<Versions, BackupError> {
-    let (keys, mut versions, mut is_foreign) = (KeyRange::prefix(prefix.clone()), Versions::new(), true);
+/// The deadlines of another cluster mean nothing here, so they count as passed.
+fn end_foreign_ttls<'a>(origin: Origin, steps: impl Iterator<Item = &'a mut Step>) {
+    if origin == Origin::Own {
+        return;
+    }
+    let mut has_ttls = false;
+    for wanted in steps.filter_map(|step| step.wanted.as_mut()) {
+        has_ttls |= wanted.deadline_plus_one > 0 || !wanted.expiring_above.is_empty();
+        wanted.deadline_plus_one = wanted.deadline_plus_one.min(1);
+        wanted.expiring_above.iter_mut().for_each(|dir| dir.deadline_plus_one = 1);
+    }
+    if has_ttls && origin == Origin::Unknown {
+        warn(
+            "the file or the member is too old to show that the keys are from this cluster, and not from an earlier one \
+             with the same ID. So their TTLs count as ended",
+        );
+    }
+}
+
+/// `present` is a page from the running cluster.
+pub(super) fn versions(records: Records, prefix: &Bytes, present: &Page) -> Result<Versions, BackupError> {
+    let (keys, mut versions, mut origin) =
+        (KeyRange::prefix(prefix.clone()), Versions::new(), Origin::OtherId);
     // The directories with a TTL above the present node, with a slash.
     let mut expiring: Vec<(Vec<u8>, Directory)> = Vec::new();
     for record in records {
         let nodes = match record?.body {
             Some(Body::Head(head)) => {
-                is_foreign = head.cluster_id != cluster_id;
+                origin = Origin::of(&head, present);
                 continue;
             }
             Some(Body::Page(page) | Body::Flat(page)) => page.nodes,
@@ -102,7 +130,6 @@ pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Res
         } in nodes
         {
             expiring.retain(|(dir, _)| key.starts_with(dir) && created_index > 0);
-            let deadline_plus_one = if is_foreign { deadline_plus_one.min(1) } else { deadline_plus_one };
             if directory && deadline_plus_one > 0 {
                 let dir = Directory { path_len: key.len() as u32, created_index, deadline_plus_one };
                 expiring.push(([&key[..], b"/"].concat(), dir));
@@ -111,12 +138,13 @@ pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Res
                 let node = Node::new(Parts { key: &key, created: created_index, v3, ..Parts::default() });
                 let expiring_above = expiring.iter().map(|(_, dir)| *dir).collect();
                 let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3, expiring_above };
-                let create_revision = if lease == 0 { 0 } else { create_revision };
+                let create_revision = write_order(lease, create_revision, created_index == 0);
                 let step =
                     Step { key: key.clone(), wanted: Some(version), create_revision, ..Step::default() };
                 versions.extend(node.is_pair().then(|| (key, (step, keys.shows(&node)))));
             }
         }
     }
+    end_foreign_ttls(origin, versions.values_mut().map(|(step, _)| step));
     Ok(versions)
 }

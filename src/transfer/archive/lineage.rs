@@ -1,22 +1,25 @@
 //! Tells whether a cluster continues the history of an archive.
 //!
 //! The ID of a cluster follows from its flags, so it survives a wipe, or a second restore of one backup.
-//! But each member then has a new data directory, which never happens within one history. Members that
+//! But each member then has a new data directory, which never happens within one history, and the
+//! bootstrap has a new random value. Members that
 //! were started from old copies keep their directories, but their revision falls or skips that of the archive,
 //! or their log has another entry at its position.
 //!
 //! If a cluster loses writes during a gap of the archive, this may go unnoticed.
 
 use super::run::{Run, base_path, read_head};
+use crate::member::bootstrap_of;
 use crate::proto::archive::{Base, Lineage};
+use crate::proto::state::Membership;
 
 impl Lineage {
     /// Without the members if the base is damaged.
     pub(super) fn of_base(run: &Run, base: &Base) -> Self {
         let membership = read_head(&base_path(&run.dir, base.wall_ms)).and_then(|head| head.membership);
-        let members = membership.unwrap_or_default().members;
+        let Membership { members, foundings, .. } = membership.unwrap_or_default();
         let incarnations = members.iter().map(|member| (member.id, member.incarnation)).collect();
-        Self { incarnations, revision: base.revision, ..Self::default() }
+        Self { incarnations, revision: base.revision, bootstrap: bootstrap_of(&foundings), ..Self::default() }
     }
 
     /// Says why `later` belongs to another history.
@@ -26,6 +29,10 @@ impl Lineage {
         };
         if self.incarnations.iter().any(is_new) {
             return Some("its members were wiped or restored".to_owned());
+        }
+        // All members may have been replaced before the wipe.
+        if self.bootstrap != 0 && later.bootstrap != 0 && self.bootstrap != later.bootstrap {
+            return Some("it was bootstrapped again".to_owned());
         }
         if later.skipped_after < self.revision && self.revision < later.skipped_until {
             return Some(format!(

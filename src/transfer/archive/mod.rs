@@ -9,6 +9,7 @@
 //! ```text
 //! DIR/lock
 //! DIR/diverged (a note of `writer` to itself, which readers ignore)
+//! DIR/keep (another such note: the `retention`)
 //! DIR/run-000001/end
 //! DIR/run-000001/base-WALL_MS.gz
 //! DIR/run-000001/log-FIRST_FRAME-INDEX_BEFORE
@@ -25,6 +26,7 @@
 mod check;
 mod lineage;
 mod replay;
+mod retention;
 mod revisions;
 mod run;
 #[cfg(test)]

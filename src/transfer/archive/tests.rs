@@ -45,7 +45,7 @@ impl Source {
 
     fn restart(&mut self) {
         self.writer = None;
-        self.writer = Some(Writer::open(self.path(), KEEP_MS).unwrap());
+        self.writer = Some(Writer::open(self.path(), Some(KEEP_MS)).unwrap());
     }
 
     fn next_chunk(&mut self) -> Chunk {
@@ -231,7 +231,7 @@ fn a_gap_is_reported_until_the_run_before_it_expires() {
     );
     assert!(source.second_at(Point::Time(3000)).unwrap_err().contains("gap"));
     for (now, problems) in [(KEEP_MS + 3999, 1), (KEEP_MS + 4000, 0)] {
-        source.writer().expire(now).unwrap();
+        source.writer().expire(now, |_| {}).unwrap();
         assert_eq!(
             (source.problems().len(), source.second_at(Point::Time(1600)).is_ok()),
             (problems, problems == 1)
@@ -252,7 +252,7 @@ fn points_stay_for_the_time_to_keep() {
         !source.writer().needs_base(6999 + KEEP_MS / 4) && source.writer().needs_base(7000 + KEEP_MS / 4)
     );
     let before = source.files().len();
-    source.writer().expire(KEEP_MS + 6000).unwrap();
+    source.writer().expire(KEEP_MS + 6000, |_| {}).unwrap();
     assert_eq!(source.files().len(), before - 5, "two bases and three segments");
     assert_eq!([4999, 5000, 7600].map(|ms| source.second_at(Point::Time(ms)).ok()), [None, Some(4), Some(7)]);
     assert_eq!(source.problems(), [""; 0]);
@@ -266,7 +266,7 @@ fn runs_expire_also_if_each_is_shorter_than_the_time_to_keep() {
         source.follow(2);
         source.save_base();
     }
-    source.writer().expire(KEEP_MS + 5000).unwrap();
+    source.writer().expire(KEEP_MS + 5000, |_| {}).unwrap();
     let runs: Vec<_> = Run::all(source.path()).unwrap().into_iter().map(|run| run.dir).collect();
     assert_eq!(runs, [3, 4, 5].map(|number| run_path(source.path(), number)));
     assert_eq!(source.second_at(Point::Latest), Ok(8));
@@ -335,7 +335,7 @@ fn an_archive_with_two_histories_says_so_and_keeps_the_first() {
     source.follow(1);
     source.save_base();
     source.follow(9);
-    source.writer().expire(10 * KEEP_MS).unwrap();
+    source.writer().expire(10 * KEEP_MS, |_| {}).unwrap();
     assert!(source.problems().last().unwrap().contains("another cluster"));
     assert!(source.second_at(Point::Revision(5)).unwrap_err().contains("another cluster"));
     assert_eq!(source.second_at(Point::Time(3600)), Ok(3));
@@ -353,7 +353,7 @@ fn a_point_is_not_restored_from_entries_that_miss_their_confirmation() {
 #[test]
 fn an_archive_has_one_writer() {
     let source = Source::new();
-    assert!(Writer::open(source.path(), KEEP_MS).unwrap_err().to_string().contains("another"));
+    assert!(Writer::open(source.path(), Some(KEEP_MS)).unwrap_err().to_string().contains("another"));
 }
 
 #[test]
@@ -365,4 +365,49 @@ fn the_clock_of_the_leader_decides_which_entries_are_before_a_time() {
         source.writer().append(&chunk).unwrap();
     }
     assert_eq!(source.second_at(Point::Time(4000)), Ok(3));
+}
+
+#[test]
+fn a_start_without_a_retention_deletes_nothing_early() {
+    const DAY: u64 = 86_400;
+    let mut source = Source::new();
+    for _ in 0..4 {
+        source.second += 5 * DAY;
+        source.follow(1);
+        source.writer().begin_base();
+        source.save_base();
+    }
+    let restart = |source: &mut Source, days: Option<u64>| {
+        source.writer = None;
+        let mut writer = Writer::open(source.path(), days.map(|days| days * DAY * 1000)).unwrap();
+        let mut logged = String::new();
+        writer.expire(writer.newest_ms, |line| logged.push_str(line)).unwrap();
+        (source.files().iter().filter(|path| path.extension().is_some()).count(), logged)
+    };
+    let (all, keep) = ((5, String::new()), source.path().join("keep"));
+    assert_eq!(restart(&mut source, Some(30)), all);
+    assert_eq!(restart(&mut source, None), all);
+    // As an older release has left it.
+    std::fs::remove_file(&keep).unwrap();
+    assert_eq!(restart(&mut source, None), all);
+
+    std::fs::write(&keep, "damaged").unwrap();
+    assert!(Writer::open(source.path(), None).unwrap_err().to_string().contains("--keep"));
+    let (bases, logged) = restart(&mut source, Some(9));
+    assert!(
+        bases == 3 && logged.contains("before 1970-01-11T") && logged.ends_with("is 9d"),
+        "{bases} {logged}"
+    );
+    assert_eq!(restart(&mut source, None), (3, String::new()));
+}
+
+#[test]
+fn another_bootstrap_is_refused_without_a_common_member() {
+    let mut source = Source::new();
+    let mut admit = |bootstrap| {
+        let lineage = Some(Lineage { bootstrap, revision: 1000, ..Lineage::default() });
+        source.writer().admit(&mut Chunk { lineage, ..Chunk::default() }).map_err(|error| error.to_string())
+    };
+    assert_eq!([5, 0, 5].map(&mut admit), [Ok(true), Ok(true), Ok(true)]);
+    assert!(admit(6).unwrap_err().contains("it was bootstrapped again"));
 }

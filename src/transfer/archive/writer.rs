@@ -2,6 +2,7 @@
 
 use super::check::check_base;
 use super::lineage::last_break;
+use super::retention;
 use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_path};
 use crate::proto::archive::{Base, Chunk, End, Lineage, Position};
 use crate::replica::clocks_of;
@@ -9,6 +10,7 @@ use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
 use crate::system::named_file;
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames;
+use crate::transfer::point::show_time;
 use crate::transfer::report::warn;
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -40,6 +42,8 @@ pub(crate) struct Writer {
     archive: PathBuf,
     /// How long a point stays, in milliseconds.
     keep_ms: u64,
+    /// A full disk delays this until old points are deleted.
+    is_retention_saved: bool,
     _lock: File,
     /// 0 before the first run.
     pub(crate) run_number: u64,
@@ -94,8 +98,9 @@ fn stamp(path: &Path) -> Stamp {
 }
 
 impl Writer {
-    /// Continues the newest run, if there is one. Verifies its newest base and the log after it.
-    pub(crate) fn open(archive: &Path, keep_ms: u64) -> Result<Self, BackupError> {
+    /// Continues the newest run, if there is one. Verifies its newest base and the log after it. Without
+    /// `keep_ms`, the archive keeps its retention.
+    pub(crate) fn open(archive: &Path, keep_ms: Option<u64>) -> Result<Self, BackupError> {
         create_dir(archive)?;
         let lock = create_file(&archive.join("lock"))?;
         lock.try_lock().map_err(|error| match error {
@@ -108,7 +113,8 @@ impl Writer {
         let run_number = run_numbers(archive)?.pop().unwrap_or(0);
         let mut writer = Self {
             archive: archive.to_owned(),
-            keep_ms,
+            keep_ms: 0,
+            is_retention_saved: false,
             _lock: lock,
             run_number,
             cluster_id: 0,
@@ -134,7 +140,19 @@ impl Writer {
         if run_number > 0 {
             writer.resume(Run::open(run_path(archive, run_number))?)?;
         }
+        (writer.keep_ms, writer.is_retention_saved) = retention::choose(archive, keep_ms, writer.newest_ms)?;
+        writer.save_retention()?;
         Ok(writer)
+    }
+
+    fn save_retention(&mut self) -> Result<(), BackupError> {
+        if !self.is_retention_saved {
+            self.is_retention_saved = match retention::save(&self.archive, self.keep_ms) {
+                Err(BackupError::DataDir(error)) if error.is_out_of_space() => false,
+                saved => saved.map(|()| true)?,
+            };
+        }
+        Ok(())
     }
 
     fn resume(&mut self, mut run: Run) -> Result<(), BackupError> {
@@ -199,6 +217,9 @@ impl Writer {
 
     fn note_cluster(&mut self, lineage: Lineage) {
         self.lineage.incarnations.extend(lineage.incarnations.into_iter().filter(|(_, known)| *known != 0));
+        if lineage.bootstrap != 0 {
+            self.lineage.bootstrap = lineage.bootstrap;
+        }
         self.lineage.revision = lineage.revision;
         self.lineage.previous_wall_ms = lineage.previous_wall_ms;
     }
@@ -355,8 +376,14 @@ impl Writer {
         save_end(&run.dir, &run.end)
     }
 
-    /// Removes all that comes before the newest base that is older than the time to keep.
-    pub(crate) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
+    /// Removes all that comes before the newest base that is older than the time to keep. Passes a line to
+    /// `log` before it removes points.
+    pub(crate) fn expire(&mut self, now_ms: u64, log: impl FnOnce(&str)) -> Result<(), BackupError> {
+        self.remove_old(now_ms, log)?;
+        self.save_retention()
+    }
+
+    fn remove_old(&mut self, now_ms: u64, log: impl FnOnce(&str)) -> Result<(), BackupError> {
         // The older bases may be the only good ones.
         if self.is_damaged {
             return Ok(());
@@ -373,6 +400,15 @@ impl Writer {
         // The runs of an earlier history are the last data of a lost cluster.
         let first = last_break(&runs).map_or(0, |(first, _)| first);
         let Some(older) = runs.get(first..at) else { return Ok(()) };
+        // A run whose `end` is lost stays whole.
+        let oldest_kept = if runs[at].lost_end.is_some() { 0 } else { base };
+        if !older.is_empty() || oldest_kept > 0 {
+            let Base { wall_ms, revision, .. } = runs[at].end.bases[oldest_kept];
+            let (time, keep) = (show_time(wall_ms), retention::show(keep_ms));
+            log(&format!(
+                "deleting the points before {time} (revision {revision}), because the retention is {keep}"
+            ));
+        }
         for run in older {
             // Under another name, a half-removed run is no damage.
             let expired = self.archive.join("expired");

@@ -1,12 +1,12 @@
 //! Encodes a backup in pieces, while it is sent.
 
 use super::MAGIC;
-use crate::member::{Status, View};
+use crate::member::{Handle, View};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Member, Membership, Record};
 use crate::replica::{State, V3_VERSION, auth_record, membership_record, node_pages, v3_head};
 use crate::storage::Checksum;
-use crate::store::{ClusterTime, Store};
+use crate::store::Store;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use std::fmt;
@@ -30,9 +30,9 @@ impl fmt::Debug for BackupStream {
 }
 
 impl BackupStream {
-    /// Starts a backup of this view. `time` is the cluster time, from which the TTLs count.
-    pub(crate) fn new(view: &View, status: &Status, time: ClusterTime) -> Self {
-        Self::with_head(head_of(view, status, time), view.store.clone())
+    /// Starts a backup of this view.
+    pub(crate) fn new(view: &View, member: &Handle) -> Self {
+        Self::with_head(head_of(view, member), view.store.clone())
     }
 
     /// Starts a backup of the state of a member that does not run.
@@ -89,7 +89,7 @@ impl BackupStream {
 }
 
 /// The head for a backup of this view, without the part for v3.
-pub(crate) fn head_of(view: &View, status: &Status, time: ClusterTime) -> Head {
+pub(crate) fn head_of(view: &View, handle: &Handle) -> Head {
     let member = |member: &crate::member::Member| Member {
         id: member.id,
         name: member.name.clone(),
@@ -99,11 +99,15 @@ pub(crate) fn head_of(view: &View, status: &Status, time: ClusterTime) -> Head {
     };
     let members = view.summary.members.values().map(member).collect();
     Head {
-        cluster_id: status.cluster_id,
-        time_ms: time.0,
+        cluster_id: handle.status().cluster_id,
+        time_ms: handle.clock().cluster.0,
         store_index: view.store.index(),
         digest: view.store.digest(),
-        membership: Some(Membership { members, ..Membership::default() }),
+        membership: Some(Membership {
+            members,
+            foundings: handle.foundings().to_vec(),
+            ..Membership::default()
+        }),
         // While authentication is disabled, everybody can request a backup, but nobody may see
         // the hashes of passwords.
         auth: view.summary.auth.enabled.then(|| auth_record(&view.summary.auth)),

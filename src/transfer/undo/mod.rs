@@ -25,5 +25,5 @@ mod tests;
 
 pub(crate) use judge::{BATCH_BYTES, BATCH_STEPS, Verdict, Write, judge};
 #[cfg(feature = "server")]
-pub(crate) use past::note_what_is_left;
+pub(crate) use past::{FLAT_ORDER, note_what_is_left, write_order};
 pub(crate) use past::{Hidden, Past, page};

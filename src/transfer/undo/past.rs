@@ -13,6 +13,21 @@ const PAGE_KEYS: usize = 20_000;
 /// A page ends when its keys and values have this size, in bytes.
 const PAGE_BYTES: usize = 4 << 20;
 
+/// The [`write_order`] of a flat key without a lease.
+pub(crate) const FLAT_ORDER: i64 = i64::MAX;
+
+/// Keys are written in the order of this number.
+///
+/// The oldest key of a lock or an election owns it, so leased keys keep their order. Flat keys come last, because
+/// of `/a` and `/a/b`, v2 sees the one that is written first.
+pub(crate) fn write_order(lease: i64, create_revision: i64, is_flat: bool) -> i64 {
+    match (lease, is_flat) {
+        (0, false) => 0,
+        (0, true) => FLAT_ORDER,
+        _ => create_revision,
+    }
+}
+
 /// The state that the keys shall get.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Past {
@@ -105,7 +120,8 @@ pub(crate) fn page(
             bytes += key.len() + old.map_or(0, Node::value_len);
             let wanted = old.map(|node| version(node, &directories));
             page.may_lack_expiries |= !is_complete && wanted.as_ref().is_some_and(|version| version.by_v2);
-            let create_revision = old.filter(|node| node.is_leased()).map_or(0, Node::create_revision);
+            let create_revision =
+                old.map_or(0, |node| write_order(node.lease(), node.create_revision(), node.is_flat()));
             page.steps.push(Step {
                 key: Bytes::copy_from_slice(key),
                 wanted,

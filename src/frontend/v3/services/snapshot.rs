@@ -24,7 +24,7 @@ pub(crate) async fn snapshot(call: Call, _: pb::SnapshotRequest) -> Result<Messa
         Err(error) => return Err(error.into()),
     };
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
-    let snapshot = Snapshot::new(&view, &member.status(), member.clock().cluster);
+    let snapshot = Snapshot::new(&view, member);
     let encode = move |send: Sender<'_, SnapshotPart>| {
         snapshot.write(&mut |part| send(Some(part).filter(|part| !part.bytes.is_empty())))
     };
