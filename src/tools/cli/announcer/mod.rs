@@ -30,7 +30,7 @@ pub(crate) use settings::{FLAGS, Settings};
 use std::future::pending;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 pub(crate) use v2_keys::{HiddenReason, V2Keys};
 
 /// How much of the value of another writer is shown, in characters.
@@ -150,8 +150,11 @@ impl<R: Registry, D: Reason> Announcer<'_, R, D> {
                 Err(error) => self.report(&format!("cannot be refreshed, trying again: {error}")),
             }
             self.warn_about_rival();
-            if kept.is_ok() && std::mem::take(&mut may_have_reason) {
-                self.reason.delete().await;
+            if let Ok(due) = kept
+                && std::mem::take(&mut may_have_reason)
+            {
+                // This must not delay a renewal. The reason expires by itself.
+                _ = timeout_at(due, self.reason.delete()).await;
             }
 
             // Another announcer of this key deletes it when it stops.
