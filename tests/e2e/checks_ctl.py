@@ -1,7 +1,9 @@
 """`quorate ctl` behaves like the `etcdctl` of etcd 3.7, with members of Quorate and of etcd."""
 
+import contextlib
 import json
 import os
+import pathlib
 import re
 import shlex
 import shutil
@@ -385,7 +387,17 @@ def snapshot(ctx):
     member.pause()
     expect_failure(run(ctx, ours(ctx), f"snapshot save {path} --command-timeout=300ms", env)[0], "after a timeout")
     waiting = start(ctx, "waiting", *ours(ctx), "snapshot", "save", path, env=env)
-    eventually(lambda: len(list(directory.iterdir())) == 2, 20, "the temporary file")
+    descriptors = pathlib.Path(f"/proc/{waiting.process.pid}/fd")
+
+    def has_temporary_file():
+        with contextlib.suppress(OSError):
+            return any(link.readlink().parent == directory for link in descriptors.iterdir())
+        return False
+
+    def handles_sigint():
+        return int(re.search(r"SigCgt:\s(\w+)", descriptors.with_name("status").read_text())[1], 16) >> (signal.SIGINT - 1) & 1
+
+    eventually(lambda: has_temporary_file() and handles_sigint(), 20, "the temporary file")
     waiting.process.send_signal(signal.SIGINT)
     expect_failure(waiting.wait_for_exit(20), "after a signal")
 
