@@ -33,6 +33,9 @@ pub struct Version {
     /// The key also ends with these, unless they have lived on.
     #[prost(message, repeated, tag = "5")]
     pub expiring_above: ::prost::alloc::vec::Vec<Directory>,
+    /// The v2 API could see the key. Releases up to 0.8.0 do not say.
+    #[prost(bool, tag = "6")]
+    pub in_tree: bool,
 }
 /// A directory with a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

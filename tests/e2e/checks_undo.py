@@ -431,6 +431,19 @@ def both_views(ctx):
         undo("/app/", *source, "--yes", says="8 restored")
         expect_equal(views(), before, f"the keys after {source}")
 
+    # A put would hide these two keys from v2.
+    revision = client.revision()
+    client.delete("/app/")
+    client.put("/app/db", "v")
+    client.v2("PUT", "/app/file", dir="true")
+    output = undo("/app/", "--to", revision, "--yes", code=1, says="and undo again")
+    expect_equal(sorted(listed(output, "failed")), ["/app/db/host", "/app/file"], "the keys that have lost their place")
+    client.v2("DELETE", "/app/db")
+    client.v2("DELETE", "/app/file", recursive="true")
+    undo("/app/", "--to", revision, "--yes")
+    expect_equal(views()[1], before[1], "the keys of v3 after the second undo")
+    expect("/app/db/host" in views()[0], "v2 lacks a key after the second undo")
+
 
 @check("undo-in-a-wiped-cluster")
 def wiped_cluster(ctx):

@@ -137,8 +137,10 @@ pub(super) fn versions(records: Records, prefix: &Bytes, present: &Page) -> Resu
                 let v3 = Fields { by_v3, ..Fields::default() };
                 let node = Node::new(Parts { key: &key, created: created_index, v3, ..Parts::default() });
                 let expiring_above = expiring.iter().map(|(_, dir)| *dir).collect();
-                let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3, expiring_above };
-                let create_revision = write_order(lease, create_revision, created_index == 0);
+                let in_tree = created_index > 0;
+                let version =
+                    Version { value, lease, deadline_plus_one, by_v2: !by_v3, expiring_above, in_tree };
+                let create_revision = write_order(lease, create_revision, !in_tree);
                 let step =
                     Step { key: key.clone(), wanted: Some(version), create_revision, ..Step::default() };
                 versions.extend(node.is_pair().then(|| (key, (step, keys.shows(&node)))));

@@ -48,9 +48,7 @@ pub(crate) fn judge(
             !steps.is_preview && (mod_revision != step.seen_mod_revision || changed.contains(&step.key[..]));
         let bytes = step.key.len() + step.wanted.as_ref().map_or(0, |wanted| wanted.value.len());
         let wanted = step.wanted.as_ref().map(|wanted| with_ended_directories(store, &step.key, wanted));
-        // The deletions before this step will remove a directory of v3.
-        let is_directory =
-            |key: &Key| store.node(key).is_some_and(|dir| !(steps.is_preview && dir.is_by_v3()));
+        let obstacle = |key: &Key| obstacle(store, key, steps.is_preview);
         let decided = match (&wanted, present) {
             (None, None) => Ok((Outcome::Equal, None)),
             (Some(wanted), Some(present)) if is_equal(wanted, present, has_ended(store, now, wanted)) => {
@@ -67,15 +65,14 @@ pub(crate) fn judge(
                 if wanted.lease == 0
                     || *leases.entry(wanted.lease).or_insert_with(|| may_use_lease(wanted.lease))
                 {
-                    put(step, wanted, present, now, &is_directory).map(|write| (outcome, Some(write)))
+                    put(step, wanted, present, now, &obstacle).map(|write| (outcome, Some(write)))
                 } else {
                     Err("its lease has keys that this user may not write")
                 }
             }
             (Some(wanted), _) if steps.revives => {
                 let permanent = Version { lease: 0, deadline_plus_one: 0, ..wanted.clone() };
-                put(step, &permanent, present, now, &is_directory)
-                    .map(|write| (Outcome::Revived, Some(write)))
+                put(step, &permanent, present, now, &obstacle).map(|write| (Outcome::Revived, Some(write)))
             }
             (Some(_), _) => Ok((Outcome::Ended, None)),
         };
@@ -160,13 +157,24 @@ fn if_unchanged(step: &Step, mod_revision: i64, op: Op) -> Write {
     Write::V3(Txn { compare: vec![compare], ..Txn::of(op) })
 }
 
+/// Says why a missing key has no place in the tree of v2.
+fn obstacle(store: &Store, key: &Key, is_preview: bool) -> Option<&'static str> {
+    // After a preview, the deletions before this step may remove a directory of v3, or a key.
+    if store.node(key).is_some_and(|dir| !(is_preview && dir.is_by_v3())) {
+        return Some("a directory has its name now; remove that, and undo again");
+    }
+    let is_key = |path: Key| store.node(&path).is_some_and(|node| !node.is_dir());
+    (!is_preview && key.ancestors().take(DIRECTORIES_MAX).any(is_key))
+        .then_some("a key has the name of its directory now; delete that key, and undo again")
+}
+
 /// Only the v2 API can write a TTL, and create a key that stays hidden.
 fn put(
     step: &Step,
     wanted: &Version,
     present: Option<&Node>,
     now: ClusterTime,
-    is_directory: &dyn Fn(&Key) -> bool,
+    obstacle: &dyn Fn(&Key) -> Option<&'static str>,
 ) -> Result<Write, &'static str> {
     let value = wanted.value.clone();
     let ttl = wanted
@@ -175,11 +183,15 @@ fn put(
         .filter(|_| wanted.lease == 0)
         .map(|deadline| deadline.saturating_sub(now.0));
     let must_hide = wanted.by_v2 && present.is_none() && step.key.windows(2).any(|pair| pair == b"/_");
-    match (tree_key(step.key.clone()).filter(|_| wanted.lease == 0), present) {
+    let key = tree_key(step.key.clone());
+    // A put would succeed with a flat key, which a second undo could not repair.
+    let needs_tree =
+        present.is_none() && (wanted.in_tree || (wanted.lease == 0 && (wanted.by_v2 || ttl.is_some())));
+    if let Some(reason) = key.as_ref().filter(|_| needs_tree).and_then(obstacle) {
+        return Err(reason);
+    }
+    match (key.filter(|_| wanted.lease == 0), present) {
         (Some(key), None) if wanted.by_v2 || ttl.is_some() => {
-            if is_directory(&key) {
-                return Err("a directory has its name now; remove that, and undo again");
-            }
             Ok(Write::V2(Command::Create { key, value, dir: false, ttl, refresh: false }))
         }
         (Some(key), Some(file)) if ttl.is_some() && !file.is_flat() => {

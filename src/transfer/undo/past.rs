@@ -241,6 +241,7 @@ fn version(node: &Node, directories: &BTreeMap<&[u8], Directory>) -> Version {
         lease: node.lease(),
         deadline_plus_one: node.deadline().map_or(0, |deadline| deadline.0.saturating_add(1)),
         by_v2: !node.is_by_v3(),
+        in_tree: !node.is_flat(),
         expiring_above: above
             .filter_map(|end| directories.get(&key[..end]).copied())
             .filter(|dir| dir.created_index <= node.created())
