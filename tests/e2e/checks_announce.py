@@ -166,7 +166,7 @@ def says_why(ctx):
         hasty.stop()
 
 
-@check("announce-keeps-the-reason-current-and-unlisted")
+@check("announce-keeps-the-reason-current-and-unlisted", modes=("plain", "tls"))
 def unlisted_reason(ctx):
     (both,) = ctx.static_cluster(size=1)
     (only_v3,) = ctx.static_cluster(size=1, token="v3", extra=["--enable-v2=false"])
@@ -183,7 +183,7 @@ def unlisted_reason(ctx):
             return eventually(find, 30, f"{name} is {state}: {reason}", interval=0.2)
 
         sick.write_text("no connection\n")
-        service = announcer(ctx, tool, member, f"{directory}/1", "--ttl", "3", "--check", f"! cat {sick} 2>/dev/null")
+        service = announcer(ctx, tool, member, f"{directory}/1", "--ttl", "3", "--check", f"! cat {sick} 2>/dev/null", env=ctx.client_settings)
         first = wait_for("down", "exit status 1: no connection")
         expect_equal(gateway.pairs(member, f"{directory}/"), {}, f"the instances of {name} while it is down")
         expect(not any("_down" in key for key in gateway.pairs(member, "/services/")), "a list of all services has a reason")
