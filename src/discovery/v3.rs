@@ -66,6 +66,7 @@ impl V3Service {
                 follows_members: false,
                 trace: |_| {},
             },
+            crate::tls::log_warning,
         );
         Ok(Self {
             settings: Box::new(settings.clone()),

@@ -2,7 +2,8 @@
 //!
 //! A member accepts a watch at any future revision or index, and then stays silent. A watcher that finds
 //! its member below a position that has existed therefore makes a linearizable read. If the member only
-//! lags, that read returns at least this position.
+//! lags, that read returns at least this position. Another bootstrap may have passed the position already, so the
+//! watcher also keeps an [`Anchor`](super::bootstrap::Anchor).
 
 use std::fmt::Display;
 
@@ -17,4 +18,11 @@ pub(crate) fn implied_by_start(after: u64) -> u64 {
 /// The text of the error. `unit` is "revision" or "index".
 pub(crate) fn gone_back(unit: &str, reached: impl Display, current: impl Display) -> String {
     format!("the cluster has lost the changes up to {unit} {reached}, and is back at {current}")
+}
+
+/// The text of the error if the client has reached another bootstrap.
+pub(crate) fn bootstrapped_again(unit: &str, reached: impl Display) -> String {
+    format!(
+        "the cluster has lost the changes up to {unit} {reached}, because it was restored or bootstrapped again"
+    )
 }

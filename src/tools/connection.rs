@@ -190,8 +190,9 @@ impl ConnectionArgs {
                 _ => return Err(Error::InvalidConfig("--cert and --key need each other".to_owned())),
             };
             let files = ClientFiles::read(given.get(&CA), identity, print_warning);
-            let mut builder =
-                Client::builder().tls_files(files.map_err(|error| Error::InvalidConfig(error.to_string()))?);
+            let mut builder = Client::builder()
+                .warn(print_warning)
+                .tls_files(files.map_err(|error| Error::InvalidConfig(error.to_string()))?);
             if let Some((name, password)) = given.user() {
                 builder = builder.credentials(
                     name,

@@ -45,9 +45,9 @@ impl Unserved {
 /// The members of a cluster, and the one that gets the next request.
 #[derive(Clone)]
 pub(crate) struct Remote {
+    /// Has the list of the members.
     client: Client,
-    /// Not empty.
-    endpoints: Vec<String>,
+    endpoint: String,
     path: &'static str,
     /// What the route needs, for an error.
     rights: &'static str,
@@ -60,37 +60,33 @@ impl Remote {
         rights: &'static str,
     ) -> Result<Self, Failure> {
         let client = connection.client()?;
-        Ok(Self { endpoints: client.endpoints(), client, path, rights })
+        Ok(Self { endpoint: client.endpoints().swap_remove(0), client, path, rights })
     }
 
-    pub(super) fn endpoints(&self) -> &[String] {
-        &self.endpoints
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        self.client.endpoints()
     }
 
-    /// The same settings for another member.
+    /// The same settings for another address, which may lead to any cluster.
     pub(super) fn only(&self, endpoint: &str) -> Self {
-        Self { endpoints: vec![endpoint.to_owned()], ..self.clone() }
+        // A request reports an invalid URL.
+        let client = self.client.at(endpoint).unwrap_or_else(|_| self.client.clone());
+        Self { client, endpoint: endpoint.to_owned(), ..*self }
     }
 
     pub(super) fn members(&self) -> usize {
-        self.endpoints.len()
+        self.endpoints().len()
     }
 
-    /// Starts to look for new members. [`Self::adopt_members`] then uses them.
+    /// Starts to look for new members, which then get their turns.
     pub(super) fn follow_members(&self) {
-        self.client.follow_members(self.endpoints.clone());
-    }
-
-    /// Takes over the latest list of members. Those that remain keep their turns.
-    pub(super) fn adopt_members(&mut self) {
-        let mut latest = self.client.endpoints();
-        self.endpoints.retain(|known| latest.contains(known));
-        latest.retain(|url| !self.endpoints.contains(url));
-        self.endpoints.append(&mut latest);
+        self.client.follow_members(self.endpoints());
     }
 
     pub(super) fn next_member(&mut self) {
-        self.endpoints.rotate_left(1);
+        let mut endpoints = self.endpoints();
+        let next = endpoints.iter().position(|url| *url == self.endpoint).map_or(0, |at| at + 1);
+        self.endpoint = endpoints.swap_remove(next % endpoints.len());
     }
 
     /// Continues with the first member that serves another route, or else with the last one.
@@ -105,7 +101,7 @@ impl Remote {
     }
 
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
-        Unserved { endpoint: self.endpoints[0].clone(), status, reason }
+        Unserved { endpoint: self.endpoint.clone(), status, reason }
     }
 
     /// Sends a request to the present member, and waits at most `wait` for the head of a success.
@@ -117,15 +113,12 @@ impl Remote {
         wait: Duration,
     ) -> Result<Response, Unserved> {
         self.client.await_lookup().await;
-        let request = self.client.raw_request(method, &self.endpoints[0], self.path, query);
-        let request =
-            request.map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?;
-        let response = timeout(wait, request.body(body).send())
+        let sent = self.client.send_raw(method, &self.endpoint, (self.path, query), body);
+        let response = timeout(wait, sent)
             .await
-            .map_err(|_| self.unserved(None, "no answer".into()))?;
-        let response = response.map_err(|error| {
-            self.unserved(None, crate::tls::explain(&error).unwrap_or_else(|| root_cause(&error)))
-        })?;
+            .map_err(|_| self.unserved(None, "no answer".into()))?
+            .map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?
+            .map_err(|reason| self.unserved(None, reason))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);

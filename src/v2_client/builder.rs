@@ -126,6 +126,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Passes warnings to this function, and not to `tracing`.
+    #[cfg(feature = "server")]
+    pub(crate) fn warn(mut self, warn: fn(&str)) -> Self {
+        self.settings.warn = warn;
+        self
+    }
+
     /// Calls this function before each request is sent.
     #[must_use]
     pub fn trace(mut self, trace: impl Fn(&TracedRequest<'_>) + Send + Sync + 'static) -> Self {
@@ -143,7 +150,7 @@ impl ClientBuilder {
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let transport = Transport::new(endpoints.into(), self.settings)?;
+        let transport = Transport::new(endpoints, self.settings)?;
         Ok(Client { transport: Arc::new(transport) })
     }
 }

@@ -1,6 +1,7 @@
 //! Clients that ask a single member, also if that serves only its own machine.
 
 use super::builder::Client;
+use super::endpoints::Endpoints;
 use super::error::Error;
 use super::transport::parse_endpoint;
 use super::types::Member;
@@ -18,7 +19,14 @@ impl Client {
 
     /// Returns a client that takes only this way, and accepts no answer of another member.
     pub(crate) fn on_way(&self, way: &Way) -> Result<Self, Error> {
-        Ok(Self { transport: Arc::new(self.transport.of_member(parse_endpoint(&way.url)?, way.addressee)) })
+        let endpoints = self.transport.endpoints.only(parse_endpoint(&way.url)?);
+        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, Some(way.addressee))) })
+    }
+
+    /// Returns a client for only this URL. It accepts any cluster there, so that its caller can compare them.
+    pub(crate) fn at(&self, url: &str) -> Result<Self, Error> {
+        let endpoints = Endpoints::new(vec![parse_endpoint(url)?], self.transport.settings.warn);
+        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, None)) })
     }
 }
 

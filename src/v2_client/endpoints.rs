@@ -1,60 +1,177 @@
 //! The list of the members that a client can ask, with either API.
+//!
+//! The user decides which cluster is meant. So the client accepts any bootstrap at an address that the user has
+//! *given*, and expects the same bootstrap at each address that it has *learned* from the members. If a given address
+//! shows a new bootstrap, the client forgets the learned ones. See [`crate::net::bootstrap`].
 
 use super::failover::Failover;
+use crate::net::bootstrap::{Bootstrap, Expected};
 use reqwest::Url;
+use reqwest::header::HeaderMap;
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 /// Time between two requests for the members.
 pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Time between two warnings about another cluster.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Follows a learned URL in the error if it leads to another bootstrap.
+pub(crate) const OTHER_CLUSTER: &str = "leads to another cluster than the one that has announced it, and is not used. If \
+    the cluster was restored or bootstrapped again, restart this client with one of its addresses as the endpoint";
+
 /// The client URLs. The v2 and v3 clients of a program share them, so each uses what the other has learned.
 pub(crate) struct Endpoints {
-    /// Not empty.
-    urls: RwLock<Arc<[Url]>>,
+    known: Mutex<Known>,
     /// The position of the v2 client.
     pub(super) failover: Failover,
+    warn: fn(&str),
+}
+
+#[derive(Clone)]
+struct Known {
+    /// Not empty.
+    urls: Arc<[Url]>,
+    /// The addresses of the user. They need not be in `urls`.
+    given: Vec<Url>,
+    /// The given address that a list of members has replaced in `urls`.
+    replaced: Option<Url>,
+    /// The [`Bootstrap::id`] of the cluster, once a member has shown it.
+    bootstrap: Option<u64>,
+    warned: Option<Instant>,
 }
 
 impl Endpoints {
-    pub(crate) fn new(urls: Arc<[Url]>) -> Arc<Self> {
-        Arc::new(Self { urls: RwLock::new(urls), failover: Failover::default() })
+    /// `warn` gets a text if a learned address leads to another cluster.
+    pub(crate) fn new(given: Vec<Url>, warn: fn(&str)) -> Arc<Self> {
+        let known =
+            Known { urls: given.clone().into(), given, replaced: None, bootstrap: None, warned: None };
+        Arc::new(Self { known: Mutex::new(known), failover: Failover::default(), warn })
+    }
+
+    /// Returns a list with only this URL, which a member has announced. Its caller reports all failures itself.
+    #[cfg(feature = "server")]
+    pub(crate) fn only(&self, url: Url) -> Arc<Self> {
+        let known = Known { urls: [url].into(), replaced: None, ..self.known().clone() };
+        Arc::new(Self { known: Mutex::new(known), failover: Failover::default(), warn: |_| {} })
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn urls(&self) -> Arc<[Url]> {
-        Arc::clone(&self.urls.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.known().urls)
+    }
+
+    pub(crate) fn is_given(&self, url: &Url) -> bool {
+        self.known().given.contains(url)
+    }
+
+    /// The [`Bootstrap::id`] of the cluster in use, if it has shown one.
+    pub(crate) fn bootstrap(&self) -> Option<u64> {
+        self.known().bootstrap
+    }
+
+    /// Which bootstrap may serve a request at this address.
+    pub(crate) fn expected_at(&self, url: &Url) -> Expected {
+        let known = self.known();
+        Expected(known.bootstrap.filter(|_| !known.given.contains(url)))
+    }
+
+    /// Takes the bootstrap from the headers of a response.
+    ///
+    /// # Errors
+    /// The member has not executed the request, because it lacks the `expected` bootstrap.
+    pub(crate) fn observe(&self, url: &Url, expected: Expected, headers: &HeaderMap) -> Result<(), String> {
+        let shown = Bootstrap::shown_in(headers);
+        if expected.is_refused(headers) {
+            return Err(self.on_refusal(url, shown));
+        }
+        let (Some(Bootstrap { id, .. }), mut known) = (shown, self.known()) else { return Ok(()) };
+        if *known.bootstrap.get_or_insert(id) != id && known.given.contains(url) {
+            let is_kept = |other: &&Url| known.given.contains(other);
+            let mut urls: Vec<Url> = known.urls.iter().filter(is_kept).cloned().collect();
+            urls.extend((!urls.contains(url)).then(|| url.clone()));
+            self.replace(&mut known, urls.into());
+            known.bootstrap = Some(id);
+        }
+        Ok(())
+    }
+
+    /// Returns the reason of a refusal.
+    fn on_refusal(&self, url: &Url, shown: Option<Bootstrap>) -> String {
+        let (name, mut known) = (url.origin().ascii_serialization(), self.known());
+        if let Some(given) = known.replaced.take().filter(|given| !known.urls.contains(given)) {
+            let urls = known.urls.iter().cloned().chain([given]).collect();
+            self.replace(&mut known, urls);
+        }
+        if shown.is_none() {
+            return format!("{name} cannot show yet that it belongs to the same cluster");
+        }
+
+        let text = format!("{name} {OTHER_CLUSTER}");
+        if !known.given.contains(url) && known.warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            known.warned = Some(Instant::now());
+            drop(known);
+            (self.warn)(&text);
+        }
+        text
     }
 
     /// Replaces the URLs. The v2 client stays at its endpoint if that is also a new one.
-    pub(crate) fn set(&self, new: Arc<[Url]>) {
-        let mut urls = self.urls.write().unwrap_or_else(PoisonError::into_inner);
-        if *urls == new {
+    fn replace(&self, known: &mut Known, new: Arc<[Url]>) {
+        if known.urls == new {
             return;
         }
-        let in_use = self.failover.order(urls.len()).next().map(|at| &urls[at]);
+        let in_use = self.failover.order(known.urls.len()).next().map(|at| &known.urls[at]);
         let pinned = new.iter().position(|url| Some(url) == in_use).unwrap_or(0);
-        *urls = new;
+        known.urls = new;
         self.failover.pin(pinned);
     }
 
-    /// Replaces the URLs by those that the endpoint `responded` has listed, or by that endpoint if none is usable.
-    pub(super) fn adopt(&self, responded: Url, announced: Vec<Url>) {
-        let urls = usable(announced, &responded);
-        self.set(if urls.is_empty() { [responded].into() } else { urls.into() });
+    /// Drops a learned URL until the next list of the members.
+    #[cfg(feature = "v3")]
+    pub(crate) fn forget(&self, learned: &Url) {
+        let mut known = self.known();
+        if known.urls.len() > 1 && !known.given.contains(learned) {
+            let urls = known.urls.iter().filter(|url| *url != learned).cloned().collect();
+            self.replace(&mut known, urls);
+        }
     }
 
-    /// Takes over the URLs that the endpoint `responded` has listed. Keeps that endpoint and `kept`, because
-    /// this host may not reach the announced URLs.
+    /// Replaces the URLs by those that the endpoint `responded` has listed, or by that endpoint if none is usable.
+    /// That endpoint returns if one of the others leads to another cluster.
+    pub(super) fn adopt(&self, responded: Url, announced: Vec<Url>) {
+        let (urls, mut known) = (usable(announced, &responded), self.known());
+        if known.given.contains(&responded) {
+            known.replaced = Some(responded.clone());
+        }
+        self.replace(&mut known, if urls.is_empty() { [responded].into() } else { urls.into() });
+    }
+
+    /// Takes over the URLs that the endpoint `responded` has listed. Keeps that endpoint and the given ones in `kept`,
+    /// because this host may not reach the announced URLs.
     pub(crate) fn learn(&self, kept: Vec<Url>, responded: Url, announced: Vec<Url>) {
+        let mut known = self.known();
+        for url in &kept {
+            if !known.given.contains(url) {
+                known.given.push(url.clone());
+            }
+        }
         let mut urls = kept;
+        if urls.is_empty() && known.given.contains(&responded) {
+            known.replaced = Some(responded.clone());
+        }
         for url in usable(announced, &responded).into_iter().chain([responded]) {
             if !urls.contains(&url) {
                 urls.push(url);
             }
         }
-        self.set(urls.into());
+        self.replace(&mut known, urls.into());
     }
 }
 
@@ -80,11 +197,33 @@ mod tests {
     use super::*;
     use crate::v2_client::transport::parse_endpoint;
 
+    fn urls(list: &str) -> Vec<Url> {
+        list.split_whitespace().map(|url| parse_endpoint(url).unwrap()).collect()
+    }
+
+    /// Sends a request to a member with this bootstrap.
+    fn ask(endpoints: &Endpoints, url: &Url, id: u64) -> Result<(), String> {
+        let mut headers = HeaderMap::new();
+        Bootstrap::show(Some(Bootstrap { id, latest: id }), &mut headers);
+        endpoints.observe(url, endpoints.expected_at(url), &headers)
+    }
+
+    #[test]
+    fn only_a_given_address_can_change_the_bootstrap() {
+        let [given, learned] = urls("given:1 learned:1").try_into().unwrap();
+        let endpoints = Endpoints::new(vec![given.clone()], |_| {});
+        ask(&endpoints, &given, 1).unwrap();
+        endpoints.learn(vec![given.clone()], given.clone(), vec![learned.clone()]);
+        ask(&endpoints, &learned, 1).unwrap();
+        assert!(ask(&endpoints, &learned, 2).unwrap_err().contains(OTHER_CLUSTER));
+        assert_eq!((endpoints.bootstrap(), endpoints.urls().len()), (Some(1), 2));
+
+        ask(&endpoints, &given, 2).unwrap();
+        assert_eq!((endpoints.bootstrap(), endpoints.urls().to_vec()), (Some(2), vec![given]));
+    }
+
     #[test]
     fn announced_urls_keep_tls_and_lead_to_the_same_cluster() {
-        let urls = |list: &str| -> Vec<Url> {
-            list.split_whitespace().map(|url| parse_endpoint(url).unwrap()).collect()
-        };
         for (responded, announced, expected) in [
             ("proxy:1", "a:1 https://b:1", "a:1 https://b:1"),
             ("https://a:1", "a:2 https://b:1", "https://b:1"),

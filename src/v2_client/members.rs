@@ -191,8 +191,29 @@ impl Client {
         crate::net::resolver::await_first_answer(&self.transport.endpoints.urls()).await;
     }
 
+    /// Sends a request to this endpoint, and returns the response with its body unread.
+    ///
+    /// The inner error says why the endpoint has not served the request.
+    #[cfg(feature = "server")]
+    pub(crate) async fn send_raw(
+        &self,
+        method: Method,
+        endpoint: &str,
+        (path, query): (&str, &str),
+        body: Bytes,
+    ) -> Result<Result<reqwest::Response, String>, Error> {
+        let (request, url) = (self.raw_request(method, endpoint, path, query)?, parse_endpoint(endpoint)?);
+        let (request, expected) = self.transport.expect_bootstrap(request.body(body), &url);
+        Ok(match request.send().await {
+            Ok(response) => {
+                self.transport.endpoints.observe(&url, expected, response.headers()).map(|()| response)
+            }
+            Err(error) => Err(crate::tls::explain(&error).unwrap_or_else(|| crate::text::root_cause(&error))),
+        })
+    }
+
     /// Prepares a request to this endpoint, with the certificates and credentials of the client.
-    pub(crate) fn raw_request(
+    fn raw_request(
         &self,
         method: Method,
         endpoint: &str,
@@ -231,7 +252,7 @@ impl Client {
     /// Replaces the endpoints by the client URLs that the members have announced.
     ///
     /// It leaves out the URLs that would give up TLS, and the loopback URLs of another machine. If none remains, the client
-    /// keeps the endpoint that has responded.
+    /// keeps the endpoint that has responded. It also returns to that endpoint if a URL leads to another cluster.
     ///
     /// # Errors
     /// Those of [`Client::members`], and [`Error::NoEndpoints`] if no member has announced a URL.

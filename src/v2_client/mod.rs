@@ -12,6 +12,7 @@
 //!   [`Error::Uncertain`].
 //! - A watch continues after an interruption without missing events, and leaves a silent member. If the server no longer has
 //!   these events, the watch fails with error 401.
+//! - The client uses an address that it has learned only for the cluster that has announced it (`endpoints`).
 //! - A redirect takes the password only to the client's endpoints, or to https on one of their hosts.
 //! - The size of a response is limited. The duration of a call is also limited, except for watches.
 //!
@@ -45,6 +46,8 @@ pub(crate) use encode::{form, key_url_path};
 #[cfg(feature = "v3")]
 pub(crate) use endpoints::Endpoints;
 pub(crate) use endpoints::FOLLOW_INTERVAL;
+#[cfg(feature = "server")]
+pub(crate) use endpoints::OTHER_CLUSTER;
 pub use error::{ApiError, EndpointError, Error, FailureKind};
 pub(crate) use error::{go_text, list_failures};
 pub(crate) use failover::Failover;

@@ -7,11 +7,14 @@ use super::endpoints::Endpoints;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
+use crate::net::bootstrap::Expected;
 use crate::net::resolver;
 use crate::net::target_member::{self, Addressee};
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, log_warning};
 use bytes::{Bytes, BytesMut};
 use reqwest::Url;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +45,7 @@ pub(super) struct Settings {
     pub(super) keys_prefix: Option<String>,
     /// The member that must answer each request.
     pub(super) addressee: Option<Addressee>,
+    pub(super) warn: fn(&str),
 }
 
 impl Default for Settings {
@@ -54,6 +58,7 @@ impl Default for Settings {
             trace: None,
             keys_prefix: None,
             addressee: None,
+            warn: log_warning,
         }
     }
 }
@@ -65,26 +70,30 @@ pub(super) struct Transport {
     /// certificates.
     tls: OnceLock<Result<reqwest::Client, String>>,
     pub(super) settings: Settings,
+    /// Whether a given endpoint has dropped a connection, and no response was complete since.
+    was_dropped: AtomicBool,
 }
 
 impl Transport {
-    pub(super) fn new(endpoints: Arc<[Url]>, settings: Settings) -> Result<Self, Error> {
+    pub(super) fn new(endpoints: Vec<Url>, settings: Settings) -> Result<Self, Error> {
         Ok(Self {
-            endpoints: Endpoints::new(endpoints),
+            endpoints: Endpoints::new(endpoints, settings.warn),
+            was_dropped: AtomicBool::new(false),
             plain: plain_client().map_err(Error::InvalidConfig)?,
             tls: OnceLock::new(),
             settings,
         })
     }
 
-    /// The same settings and connections, for a single member at this endpoint.
+    /// The same settings and connections, for a single member.
     #[cfg(feature = "server")]
-    pub(super) fn of_member(&self, endpoint: Url, addressee: Addressee) -> Self {
+    pub(super) fn of_member(&self, endpoints: Arc<Endpoints>, addressee: Option<Addressee>) -> Self {
         Self {
-            endpoints: Endpoints::new([endpoint].into()),
+            endpoints,
             plain: self.plain.clone(),
             tls: self.tls.clone(),
-            settings: Settings { addressee: Some(addressee), ..self.settings.clone() },
+            settings: Settings { addressee, ..self.settings.clone() },
+            was_dropped: AtomicBool::new(false),
         }
     }
 
@@ -116,33 +125,63 @@ impl Transport {
     async fn try_all(&self, request: &Request) -> Result<HttpResponse, Error> {
         let endpoints = self.endpoints.urls();
         resolver::await_first_answer(&endpoints).await;
-        let mut failures = Vec::new();
-        for (i, at) in self.endpoints.failover.order(endpoints.len()).enumerate() {
-            let attempt = self.try_unless_silent(&endpoints[at], request);
+        let order = self.endpoints.failover.order(endpoints.len());
+        let mut waiting: VecDeque<&Url> = order.map(|at| &endpoints[at]).collect();
+        let (mut failures, added) = (Vec::new(), OnceLock::new());
+        while let Some(endpoint) = waiting.pop_front() {
+            let attempt = self.try_unless_silent(endpoint, request);
             let outcome = match request.attempt_timeout {
-                Some(timeout) if i + 1 < endpoints.len() => {
-                    let late = |_| Ok(Err(EndpointError::timeout(&endpoint_name(&endpoints[at]))));
+                Some(timeout) if !waiting.is_empty() => {
+                    let late = |_| Ok(Err(EndpointError::timeout(&endpoint_name(endpoint))));
                     tokio::time::timeout(timeout, attempt).await.unwrap_or_else(late)
                 }
                 _ => attempt.await,
             };
             let failure = match outcome? {
                 Ok(response) => {
-                    // A member ends a watch without an event when it stops or is cut off.
-                    if request.long_poll && response.body.is_empty() && response.unfinished.is_none() {
-                        self.endpoints.failover.failed(at, endpoints.len());
+                    if !response.body.is_empty() {
+                        self.was_dropped.store(false, Ordering::Relaxed);
+                    } else if request.long_poll && response.unfinished.is_none() {
+                        // A member ends a watch without an event when it stops or is cut off.
+                        self.on_dropped(&response.endpoint);
                     }
                     return Ok(response);
                 }
                 Err(failure) => failure,
             };
-            self.endpoints.failover.failed(at, endpoints.len());
+
+            if failure.kind != FailureKind::Broken {
+                self.leave(&failure.endpoint);
+            } else if self.on_dropped(&failure.endpoint) && failures.len() < endpoints.len() {
+                waiting.push_front(endpoint);
+            }
             if request.send_once && !failure.was_not_executed() {
                 return Err(Error::Uncertain(failure));
             }
             failures.push(failure);
+
+            // A given endpoint returns to the list if the announced ones lead to another cluster.
+            if waiting.is_empty() && added.get().is_none() {
+                let latest = added.get_or_init(|| self.endpoints.urls());
+                let is_new = |url: &&Url| !endpoints.contains(url) && self.endpoints.is_given(url);
+                waiting.extend(latest.iter().filter(is_new));
+            }
         }
         if failures.is_empty() { Err(Error::NoEndpoints) } else { Err(Error::Cluster(failures)) }
+    }
+
+    /// Handles a connection that the endpoint with this name has ended early. Returns whether the client stays there.
+    ///
+    /// A given endpoint gets a second chance before a learned one, which may lead to an etcd of another site.
+    pub(super) fn on_dropped(&self, name: &str) -> bool {
+        let urls = self.endpoints.urls();
+        let stays = urls.iter().any(|url| endpoint_name(url) == name && self.endpoints.is_given(url))
+            && urls.iter().any(|url| !self.endpoints.is_given(url))
+            && !self.was_dropped.swap(true, Ordering::Relaxed);
+        if !stays {
+            self.leave(name);
+        }
+        stays
     }
 
     /// Like [`Self::try_one`], but gives a long poll up if the endpoint is silent and there is another one.
@@ -173,7 +212,8 @@ impl Transport {
     /// Lets the next request begin with another endpoint than the one with this name.
     pub(super) fn leave(&self, name: &str) {
         let endpoints = self.endpoints.urls();
-        if let Some(at) = endpoints.iter().position(|endpoint| endpoint_name(endpoint) == name) {
+        let mut order = self.endpoints.failover.order(endpoints.len());
+        if let Some(at) = order.find(|at| endpoint_name(&endpoints[*at]) == name) {
             self.endpoints.failover.failed(at, endpoints.len());
         }
     }
@@ -193,7 +233,7 @@ impl Transport {
                 let body = request.body.as_ref().map(|(_, text)| text.as_str());
                 trace(&TracedRequest { method: request.method.as_str(), url: url.as_str(), body });
             }
-            let response = match self.send(&name, &url, request, self.may_log_in(endpoint, &url)).await? {
+            let response = match self.send(endpoint, &url, request, self.may_log_in(endpoint, &url)).await? {
                 Ok(response) => response,
                 Err(failure) => return Ok(Err(failure)),
             };
@@ -230,22 +270,25 @@ impl Transport {
     ) -> Result<Result<HttpResponse, EndpointError>, Error> {
         let lookup = resolver::await_first_answer(std::slice::from_ref(endpoint));
         _ = tokio::time::timeout(self.settings.total_timeout.unwrap_or(Duration::MAX), lookup).await;
-        self.send(&endpoint_name(endpoint), &request_url(endpoint, request), request, true).await
+        self.send(endpoint, &request_url(endpoint, request), request, true).await
     }
 
     async fn send(
         &self,
-        endpoint: &str,
+        base: &Url,
         url: &Url,
         request: &Request,
         logs_in: bool,
     ) -> Result<Result<HttpResponse, EndpointError>, Error> {
+        let endpoint = &endpoint_name(base);
         let method = request.method.clone();
         let mut builder = if logs_in {
             self.builder(method, url)?
         } else {
             self.client_for(url)?.request(method, url.clone())
         };
+        let expected;
+        (builder, expected) = self.expect_bootstrap(builder, base);
         if let Some(addressee) = self.settings.addressee {
             builder = builder.header(target_member::MEMBER, target_member::header_value(addressee.id));
         }
@@ -269,6 +312,10 @@ impl Transport {
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
         };
         let (status, headers) = (response.status(), response.headers().clone());
+        if let Err(text) = self.endpoints.observe(base, expected, &headers) {
+            let kind = FailureKind::Connect;
+            return Ok(Err(EndpointError { endpoint: endpoint.to_owned(), kind, text, cause: None }));
+        }
         let body = read_body(&mut response, request.body_timeout.filter(|_| status.is_success())).await;
         let unfinished = matches!(body, Ok(None)).then(|| Box::new(response));
         let body = match body {
@@ -291,6 +338,17 @@ impl Transport {
             return Err(response.invalid(&"the response is too large"));
         }
         Ok(Ok(response))
+    }
+
+    /// Names the bootstrap that may serve a request to this endpoint. [`Endpoints::observe`] must see the response.
+    pub(super) fn expect_bootstrap(
+        &self,
+        request: reqwest::RequestBuilder,
+        endpoint: &Url,
+    ) -> (reqwest::RequestBuilder, Expected) {
+        let expected = self.endpoints.expected_at(endpoint);
+        let (name, value) = expected.header();
+        (request.header(name, value), expected)
     }
 
     /// Prepares a request with the certificates and credentials of the client.

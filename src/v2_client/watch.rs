@@ -15,7 +15,8 @@ use super::error::{ApiError, Error};
 use super::http::{HttpResponse, Request};
 use super::transport::{PROBE_INTERVAL, parse_endpoint, read_body};
 use super::types::{GetOptions, Response, WatchOptions};
-use crate::net::watch_position::{gone_back, implied_by_start};
+use crate::net::bootstrap::Anchor;
+use crate::net::watch_position::{bootstrapped_again, gone_back, implied_by_start};
 use futures_util::Stream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,8 +51,16 @@ impl Client {
 
     /// Returns a watcher that begins with the event at `wait_index`; 0 means the next event.
     pub(crate) fn watcher_from(&self, key: &str, recursive: bool, wait_index: u64) -> Watcher {
-        let key = key.to_owned();
-        Watcher { client: self.clone(), key, recursive, wait_index, seen: None, delay: Duration::ZERO }
+        let (key, anchor) = (key.to_owned(), Anchor::new(self.transport.endpoints.bootstrap()));
+        Watcher {
+            client: self.clone(),
+            key,
+            recursive,
+            wait_index,
+            seen: None,
+            anchor,
+            delay: Duration::ZERO,
+        }
     }
 
     /// Returns the events of a key, with `recursive` also those below it, as a stream, which ends after the
@@ -90,6 +99,7 @@ pub struct Watcher {
     wait_index: u64,
     /// The highest index that a member has shown to have.
     seen: Option<u64>,
+    anchor: Anchor,
     /// The time to wait before the next poll.
     delay: Duration,
 }
@@ -137,9 +147,19 @@ impl Watcher {
         if index >= reached {
             return Ok(());
         }
-        let (message, cause) =
-            ("The index has gone back".to_owned(), gone_back("index", self.wait_index - 1, index));
-        Err(Error::Api(ApiError { code: HISTORY_CLEARED, message, cause, index }))
+        Err(lost_history(gone_back("index", self.wait_index - 1, index), index))
+    }
+
+    /// Fails if a response with this `index` is of another bootstrap than the position of this watch.
+    fn check_bootstrap(&mut self, index: u64) -> Result<(), Error> {
+        let current = self.client.transport.endpoints.bootstrap();
+        if self.wait_index == 0 {
+            self.anchor = Anchor::new(current);
+        }
+        if self.anchor.has_moved(current) {
+            return Err(lost_history(bootstrapped_again("index", self.wait_index - 1), index));
+        }
+        Ok(())
     }
 
     /// Sends one long poll. Returns `None` if it has ended without an event, or if its member is silent.
@@ -156,6 +176,7 @@ impl Watcher {
                 let Ok(current) = self.current_index().await else { return Ok(None) };
                 self.check_index(current, reached)?;
             }
+            self.check_bootstrap(index)?;
             self.seen = self.seen.max(Some(index));
             if self.wait_index == 0 {
                 self.wait_index = index.saturating_add(1);
@@ -163,20 +184,25 @@ impl Watcher {
         }
 
         if let Some(mut rest) = response.unfinished.take() {
+            let transport = Arc::clone(&self.client.transport);
             tokio::select! {
                 biased;
-                body = read_body(&mut rest, None) => response.body = body.ok().flatten().unwrap_or_default(),
-                () = self.probe(&response.endpoint) => {}
+                body = read_body(&mut rest, None) => {
+                    response.body = body.ok().flatten().unwrap_or_default();
+                    if response.body.is_empty() {
+                        transport.on_dropped(&response.endpoint);
+                    }
+                }
+                () = self.probe(&response.endpoint) => transport.leave(&response.endpoint),
             }
         }
         if response.status.is_success() && response.body.is_empty() {
-            self.client.transport.leave(&response.endpoint);
             return Ok(None);
         }
         self.take_event(&response).map(Some)
     }
 
-    /// Probes an endpoint until it is silent, and there is another one.
+    /// Probes an endpoint until it is silent and there is another one, or until the client uses another bootstrap.
     async fn probe(&mut self, endpoint: &str) {
         let Ok(url) = parse_endpoint(endpoint) else { return std::future::pending().await };
         let transport = Arc::clone(&self.client.transport);
@@ -184,6 +210,7 @@ impl Watcher {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let request = self.request_within(PROBE_WAIT);
             match tokio::time::timeout(PROBE_INTERVAL, transport.send_to(&url, &request)).await {
+                Ok(Ok(Ok(_))) if self.anchor.has_moved(transport.endpoints.bootstrap()) => return,
                 // Events and errors are left to the long poll. The history of an etcd also has hidden keys.
                 Ok(Ok(Ok(response))) => _ = self.take_timeout(&response),
                 _ if transport.endpoints.urls().len() > 1 => return,
@@ -195,6 +222,9 @@ impl Watcher {
     /// Like [`Self::next`], but returns after about this time.
     pub(crate) async fn next_within(&mut self, time: Duration) -> Result<Polled, Error> {
         let response = self.client.transport.execute(&self.request_within(time)).await?;
+        if response.status.is_success() {
+            self.check_bootstrap(response.header_number("x-etcd-index"))?;
+        }
         // An etcd ignores the parameter. It has sent its index, and then nothing. The next poll
         // begins where this one did, because an event may only have been late.
         if response.status.is_success() && response.unfinished.is_some() {
@@ -241,4 +271,14 @@ impl Watcher {
         ]);
         Request { query, long_poll: true, ..Request::get(self.client.transport.key_url_path(&self.key)) }
     }
+}
+
+/// The error after which a client reads its keys again. `index` is that of the cluster now.
+fn lost_history(cause: String, index: u64) -> Error {
+    Error::Api(ApiError {
+        code: HISTORY_CLEARED,
+        message: "The index has gone back".to_owned(),
+        cause,
+        index,
+    })
 }

@@ -1,5 +1,6 @@
 //! One call of a method.
 
+use super::link::Connection;
 use crate::net::target_member::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
@@ -44,6 +45,8 @@ pub(crate) struct Call {
     pub(crate) progress: Option<watch::Receiver<()>>,
     /// The member that must answer, if that matters.
     pub(crate) addressee: Option<Addressee>,
+    /// If this is set, the call is sent on no other connection, and fails with [`Connection::ENDED`] instead.
+    pub(crate) connection: Option<Connection>,
 }
 
 impl Call {
@@ -52,7 +55,7 @@ impl Call {
     }
 
     pub(crate) fn encoded(path: &'static str, kind: Kind, request: Bytes) -> Self {
-        Self { path, kind, request, progress: None, addressee: None }
+        Self { path, kind, request, progress: None, addressee: None, connection: None }
     }
 
     /// The messages to the member.

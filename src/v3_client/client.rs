@@ -4,7 +4,7 @@
 //! again.
 
 use super::call::{Call, Kind, Responses, decode};
-use super::link::{Failure, Link};
+use super::link::{Connection, Failure, Link, Unreachable};
 use super::members::Members;
 use super::session::Session;
 use super::settings::{Endpoint, RetryPolicy, Settings};
@@ -47,9 +47,9 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Does not connect yet. `given` must not be empty.
-    pub(crate) fn new(given: Vec<Endpoint>, settings: Settings) -> Arc<Self> {
-        let endpoints = Endpoints::new(given.iter().map(|endpoint| endpoint.url.clone()).collect());
+    /// Does not connect yet. `given` must not be empty. `warn` gets a text if an address leads to another cluster.
+    pub(crate) fn new(given: Vec<Endpoint>, settings: Settings, warn: fn(&str)) -> Arc<Self> {
+        let endpoints = Endpoints::new(given.iter().map(|endpoint| endpoint.url.clone()).collect(), warn);
         Self::with(given, endpoints, settings)
     }
 
@@ -72,6 +72,21 @@ impl Client {
         call: &'a Call,
     ) -> BoxFuture<'a, Result<Responses, Failures>> {
         Box::pin(async move { Ok(self.send(call).await?.0) })
+    }
+
+    /// Connects and logs in, unless that has happened. Returns the connection in use.
+    #[cfg(feature = "server")]
+    pub(crate) async fn connect(self: &Arc<Self>) -> Result<Connection, Failures> {
+        let (_, link) = self.send(&Call::new("/etcdserverpb.Auth/Authenticate", Kind::Login, &())).await?;
+        Ok(Connection { bootstrap: link.bootstrap(), link })
+    }
+
+    /// Ends the use of a connection, and forgets its address. Returns `false` if the user has given that address.
+    #[cfg(feature = "server")]
+    pub(crate) fn avoid(&self, Connection { link, .. }: &Connection) -> bool {
+        link.leave();
+        self.members.endpoints.forget(&link.endpoint);
+        !self.members.endpoints.is_given(&link.endpoint)
     }
 
     async fn send(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
@@ -128,6 +143,11 @@ impl Client {
             Ok(Err((endpoint, failure))) => return Attempt::Unconnected(endpoint, failure),
             Err(_) => return Attempt::Late,
         };
+
+        if call.connection.as_ref().is_some_and(|meant| !Arc::ptr_eq(&meant.link, &link)) {
+            let failure = Failure::NotSent(Unreachable(Connection::ENDED.to_owned()));
+            return Attempt::Failed { endpoint: link.endpoint.clone(), failure, may_repeat: false };
+        }
 
         self.follow_members();
         let name = self.members.name(&link.endpoint);

@@ -3,10 +3,12 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
+use crate::net::bootstrap::{Bootstrap, Expected};
 use crate::net::resolver;
 use crate::net::target_member;
 use crate::net::tcp;
 use crate::tls::ClientTls;
+use crate::v2_client::Endpoints;
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -19,8 +21,8 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::UnixStream;
@@ -48,8 +50,24 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 pub(super) struct Link {
     pub(crate) endpoint: Url,
+    endpoints: Arc<Endpoints>,
     sender: SendRequest<Body>,
     is_left: AtomicBool,
+    /// What the member has shown first.
+    bootstrap: OnceLock<Bootstrap>,
+}
+
+/// A connection that its user has examined, and for which a call is meant.
+#[derive(Clone)]
+pub(crate) struct Connection {
+    pub(super) link: Arc<Link>,
+    /// What the member had shown at that time.
+    pub(crate) bootstrap: Option<Bootstrap>,
+}
+
+impl Connection {
+    /// Why a call is not sent if its connection is no longer in use.
+    pub(crate) const ENDED: &str = "the connection has ended";
 }
 
 /// Why a request has not reached a member.
@@ -75,38 +93,65 @@ impl Link {
     /// `timeout` limits the handshake of TCP.
     pub(crate) async fn open(
         endpoint: &Url,
+        endpoints: &Arc<Endpoints>,
         tls: Option<TlsConnector>,
         timeout: Duration,
     ) -> Result<Self, Unreachable> {
         let socket =
             connect(endpoint, tls.as_ref(), timeout).await.map_err(|error| unavailable(endpoint, &error))?;
-        match Self::check(endpoint, socket).await {
-            Ok(link) => Ok(link),
-            Err(text) => Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await),
-        }
+        let text = match handshake(socket).await {
+            Ok(sender) => {
+                let (endpoint, endpoints) = (endpoint.clone(), Arc::clone(endpoints));
+                let (is_left, bootstrap) = (AtomicBool::new(false), OnceLock::new());
+                let link = Self { endpoint, endpoints, sender, is_left, bootstrap };
+                let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
+                match link.send(&check, None).await {
+                    // The member has responded, but belongs to another cluster.
+                    Err(Failure::NotSent(refusal)) if link.is_left.load(Ordering::Relaxed) => {
+                        return Err(refusal);
+                    }
+                    Err(Failure::NotSent(Unreachable(text))) => text,
+                    Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
+                        status.message().to_owned()
+                    }
+                    // A proxy may not know this method.
+                    _ => return Ok(link),
+                }
+            }
+            Err(error) => describe(endpoint, &error),
+        };
+        Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await)
     }
 
-    async fn check(endpoint: &Url, socket: Box<dyn Socket>) -> Result<Self, String> {
-        let sender = handshake(socket).await.map_err(|error| describe(endpoint, &error))?;
-        let link = Self { endpoint: endpoint.clone(), sender, is_left: AtomicBool::new(false) };
-        let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
-        match link.send(&check, None).await {
-            Err(Failure::NotSent(Unreachable(text))) => Err(text),
-            Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
-                Err(status.message().to_owned())
-            }
-            // A proxy may not know this method.
-            _ => Ok(link),
-        }
+    /// What the member has shown. `None` for an etcd or an older release.
+    pub(super) fn bootstrap(&self) -> Option<Bootstrap> {
+        self.bootstrap.get().copied()
+    }
+
+    /// Whether the other side or the network has ended the connection.
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
     }
 
     pub(crate) fn is_usable(&self) -> bool {
-        !self.is_left.load(Ordering::Relaxed) && !self.sender.is_closed()
+        !self.is_left.load(Ordering::Relaxed) && !self.is_closed()
     }
 
     /// Lets later calls use another member. Running calls continue.
     pub(crate) fn leave(&self) {
         self.is_left.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the bootstrap from the head of a response. Leaves a member that has refused the call because of it.
+    fn observe(&self, expected: Expected, headers: &hyper::HeaderMap) -> Result<(), Failure> {
+        if let Err(reason) = self.endpoints.observe(&self.endpoint, expected, headers) {
+            self.leave();
+            return Err(Failure::NotSent(Unreachable(reason)));
+        }
+        if let Some(shown) = Bootstrap::shown_in(headers) {
+            _ = self.bootstrap.set(shown);
+        }
+        Ok(())
     }
 
     /// Returns the first response, and the later ones.
@@ -129,6 +174,12 @@ impl Link {
         if let Some(addressee) = call.addressee {
             request = request.header(target_member::MEMBER, target_member::header_value(addressee.id));
         }
+        // A proxy can pass the calls of one connection to different clusters.
+        let examined = call.connection.as_ref().and_then(|connection| connection.bootstrap);
+        let expected =
+            examined.map_or_else(|| self.endpoints.expected_at(&self.endpoint), |it| Expected(Some(it.id)));
+        let (name, value) = expected.header();
+        request = request.header(name, value);
         if call.kind == Kind::Watch {
             // A member that is cut off from the others ends the watch, instead of staying silent.
             request = request.header("hasleader", "true");
@@ -144,6 +195,7 @@ impl Link {
                     }
                 }
             })?;
+        self.observe(expected, response.headers())?;
         if call.addressee.is_some_and(|addressee| !addressee.has_answered(response.headers())) {
             return Err(Failure::Sent(Status::unimplemented(target_member::NOT_ASKED)));
         }

@@ -22,6 +22,9 @@ const PENALTY: Duration = Duration::from_millis(300);
 /// In a race, the lead that the endpoints of the user get over those that were learned. Less than [`PENALTY`].
 const LEARNED_DELAY: Duration = Duration::from_millis(150);
 
+/// How long the endpoints of the user may take, if the alternative is a learned one that shows no bootstrap.
+const GIVEN_PATIENCE: Duration = Duration::from_millis(1500);
+
 pub(crate) struct Members {
     pub(super) settings: Settings,
     /// The endpoints of the user. They stay in `endpoints`.
@@ -91,7 +94,8 @@ impl Members {
             let may_repeat = self.settings.may_repeat;
             (may_repeat(status, Kind::Repeatable), may_repeat(status, kind))
         } else if self.has_several_endpoints() {
-            self.forget(&link.endpoint);
+            // If a learner is closer than the voters, it would otherwise win each attempt to connect.
+            self.endpoints.forget(&link.endpoint);
             (true, true)
         } else {
             (false, false)
@@ -103,13 +107,6 @@ impl Members {
             self.note(&link.endpoint, format!("{}: {}", self.name(&link.endpoint), status.message()));
         }
         may_repeat
-    }
-
-    /// Drops a learned endpoint until the next list of the members. If a learner is closer than the voters, it
-    /// would otherwise win each attempt to connect.
-    fn forget(&self, endpoint: &Url) {
-        let is_kept = |url: &&Url| *url != endpoint || self.is_given(url);
-        self.endpoints.set(self.endpoints.urls().iter().filter(is_kept).cloned().collect());
     }
 
     fn is_given(&self, endpoint: &Url) -> bool {
@@ -137,13 +134,13 @@ impl Members {
     /// Returns the link in use, or else a new one.
     pub(super) async fn link(&self) -> Result<Arc<Link>, Unconnected> {
         let mut current = self.current.lock().await;
-        current.link.take_if(|link| !link.is_usable());
+        let was_dropped = current.link.take_if(|link| !link.is_usable()).is_some_and(|link| link.is_closed());
         if let Some(link) = &current.link {
             return Ok(Arc::clone(link));
         }
 
         let urls = self.endpoints.urls();
-        let link = match self.settings.retry_policy {
+        let mut link = match self.settings.retry_policy {
             RetryPolicy::OneRound => {
                 resolver::await_first_answer(&urls).await;
                 let at = current.next % urls.len();
@@ -151,14 +148,21 @@ impl Members {
                 let next = &urls[at];
                 self.open(next).await.map_err(|failure| (next.clone(), failure))?
             }
-            RetryPolicy::Endless => {
-                let link = self.race(&urls, current.latest.as_ref()).await?;
-                current.latest = Some(link.endpoint.clone());
-                link
-            }
+            RetryPolicy::Endless => self.race(&urls, current.latest.as_ref()).await?,
         };
+        // Nothing shows that this address leads to the same cluster, and the given ones may still work.
+        if was_dropped && link.bootstrap().is_none() && !self.is_given(&link.endpoint) {
+            link = self.open_given().await.unwrap_or(link);
+        }
+        current.latest = Some(link.endpoint.clone());
         self.connections.fetch_add(1, Ordering::SeqCst);
         Ok(Arc::clone(current.link.insert(Arc::new(link))))
+    }
+
+    /// Makes one attempt at each endpoint of the user.
+    async fn open_given(&self) -> Option<Link> {
+        let attempts = self.given.iter().map(|given| Box::pin(self.open(&given.url)));
+        Some(timeout(GIVEN_PATIENCE, select_ok(attempts)).await.ok()?.ok()?.0)
     }
 
     /// Connects to the endpoint that responds first.
@@ -208,7 +212,8 @@ impl Members {
     async fn open(&self, endpoint: &Url) -> Result<Link, Failure> {
         let tls = uses_tls(endpoint).then(|| self.tls.get_or_init(|| connector(&self.settings.tls)).clone());
         let (tls, timeouts) = (tls.transpose().map_err(Failure::Settings)?, &self.settings.timeouts);
-        let opened = timeout(timeouts.connection, Box::pin(Link::open(endpoint, tls, timeouts.tcp))).await;
+        let opened = Box::pin(Link::open(endpoint, &self.endpoints, tls, timeouts.tcp));
+        let opened = timeout(timeouts.connection, opened).await;
         let silent = |_| Err(Unreachable(format!("{} does not respond", origin(endpoint))));
         opened.unwrap_or_else(silent).map_err(Failure::NotSent)
     }

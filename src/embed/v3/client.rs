@@ -111,6 +111,14 @@ impl Client {
         }
     }
 
+    /// The bootstrap of the cluster in use, if it has shown one. That of an embedded member never changes.
+    pub(super) fn bootstrap(&self) -> Option<u64> {
+        match &self.0 {
+            Transport::Member(..) => None,
+            Transport::Grpc(remote, _) => remote.members.endpoints.bootstrap(),
+        }
+    }
+
     /// Returns the first response, and the later ones.
     pub(super) fn start<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Responses, Error>> {
         Box::pin(async move {

@@ -10,7 +10,8 @@ use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
-use crate::net::watch_position::{gone_back, implied_by_start};
+use crate::net::bootstrap::Anchor;
+use crate::net::watch_position::{bootstrapped_again, gone_back, implied_by_start};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v3_client::{Call, Kind, Messages, decode};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
@@ -83,13 +84,14 @@ impl WatchRequest {
             None => self.current_revision().await?,
         };
         let seen = self.after.map_or(revision, |after| implied_by_start(after.cast_unsigned()).cast_signed());
+        let anchor = Anchor::new(self.client.bootstrap());
         let responses = match self.start(revision).await {
             Ok(responses) => responses,
             // Members refuse watches during an election. The watch tries again when it is read.
             Err(Error::NoQuorum(_)) if !self.client.is_embedded() => stream::empty().boxed(),
             Err(error) => return Err(error),
         };
-        let source = Source { request: self, responses, revision, seen };
+        let source = Source { request: self, responses, revision, seen, anchor };
         let batches = stream::try_unfold(source, |mut source| async move {
             let events = source.next().await?;
             Ok(Some(((events, source.revision), source)))
@@ -124,6 +126,7 @@ struct Source {
     revision: i64,
     /// The cluster has had this revision. It is below `revision` only if the watch begins in the future.
     seen: i64,
+    anchor: Anchor,
 }
 
 impl Source {
@@ -142,6 +145,9 @@ impl Source {
                 // The header of this response says nothing about the events that were sent.
                 Some(Ok(response)) if response.created => {
                     self.check_member(types::revision(response.header)).await?;
+                    if self.anchor.has_moved(self.request.client.bootstrap()) {
+                        return Err(Error::EventsLost(bootstrapped_again("revision", self.revision)));
+                    }
                 }
                 Some(Ok(response)) if !response.canceled => {
                     events.extend(response.events.into_iter().map(Event::new));
@@ -212,8 +218,9 @@ impl Source {
 /// It ends after an error. After [`Error::EventsLost`], the program reads the keys again and starts a new
 /// watch. The watch of an embedded member ends with [`Error::Unavailable`] when the member stops.
 ///
-/// The watch also ends with [`Error::EventsLost`] if the cluster's revision has gone back. It cannot tell if
-/// another cluster has reached the same revision meanwhile. A [view](Client::follow) can.
+/// The watch also ends with [`Error::EventsLost`] if the cluster's revision has gone back, or if the cluster was restored
+/// or bootstrapped again. With an etcd or a release before 0.9.0, it cannot tell if another cluster has reached the
+/// same revision meanwhile. A [view](Client::follow) can.
 pub struct Watch {
     /// Events, and the revision up to which they are complete.
     pub(super) batches: BoxStream<'static, Result<(Vec<Event>, i64), Error>>,

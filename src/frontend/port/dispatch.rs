@@ -1,5 +1,6 @@
 //! Passes each request to its handler.
 
+use super::other_bootstrap::Checked;
 use super::other_member::Wanted;
 use super::rights;
 use crate::frontend::admin::web::handler as web_page;
@@ -25,6 +26,7 @@ use crate::frontend::v3;
 use crate::limits::browser::is_browser;
 use crate::member::BackendError;
 use crate::member::long_work::Work;
+use crate::net::bootstrap::REFUSAL;
 use crate::store::Key;
 use hyper::body::Body as _;
 use hyper::header::{CONNECTION, UPGRADE};
@@ -106,6 +108,10 @@ async fn respond_to(
     {
         return response::closing(unavailable(route, &error)); // the body was not read
     }
+    let checked = Checked::of(app, request.headers());
+    if let Some(refused) = checked.filter(|checked| checked.is_refused) {
+        return Box::pin(misdirected(app, request, refused)).await;
+    }
     let route = match route {
         Ok(route) if !matches!(route, Route::Keys(_)) => {
             Box::pin(rights::check(app, route, request, connection)).await
@@ -174,6 +180,9 @@ async fn respond_to(
     if let Some(wanted) = wanted {
         wanted.confirm(&mut response);
     }
+    if let Some(checked) = checked {
+        checked.show(app, response.headers_mut());
+    }
     if !request.body().is_end_stream() && !response.headers().contains_key(CONNECTION) {
         // The handler did not need the body, but the next request comes after it.
         if Box::pin(request_body::read(app, request, app.config.max_body_bytes)).await.is_err() {
@@ -183,6 +192,15 @@ async fn respond_to(
     if let Some(cors) = cors {
         cors.add_to(response.headers_mut());
     }
+    response
+}
+
+/// The response to a request for another cluster. It closes the connection, so that the client looks its name up again.
+async fn misdirected(app: &App, request: &mut Request<Incoming>, refused: Checked) -> Response {
+    // Closing with an unread body would reset the connection, and the client would not know the fate of its write.
+    _ = request_body::read(app, request, app.config.max_body_bytes).await;
+    let mut response = response::closing(response::message(StatusCode::MISDIRECTED_REQUEST, REFUSAL));
+    refused.show(app, response.headers_mut());
     response
 }
 
@@ -199,7 +217,11 @@ pub(super) async fn respond_to_call(
         ));
     }
     let wanted = Wanted::of_call(app, &request, connection);
+    let checked = Checked::of(app, request.headers());
     let mut response = match wanted.filter(|wanted| wanted.is_other) {
+        _ if checked.is_some_and(|checked| checked.is_refused) => {
+            grpc_status::response(&Status::unavailable(REFUSAL))
+        }
         Some(other) => {
             let answer = Box::pin(other.call(app, request, connection)).await;
             answer.unwrap_or_else(|status| grpc_status::response(&status))
@@ -211,6 +233,9 @@ pub(super) async fn respond_to_call(
     };
     if let Some(wanted) = wanted {
         wanted.confirm(&mut response);
+    }
+    if let Some(checked) = checked {
+        checked.show(app, response.headers_mut());
     }
     response
 }

@@ -14,6 +14,7 @@ mod dispatch;
 mod handshake;
 mod http2;
 mod large_head;
+mod other_bootstrap;
 mod other_member;
 pub(super) mod passed;
 mod probe;

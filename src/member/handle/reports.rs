@@ -7,6 +7,7 @@ use crate::member::metrics::Metrics;
 use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
 use crate::member::status::{Alarm, Status, Traffic};
 use crate::member::view::{ClockReading, Summary};
+use crate::net::bootstrap::Bootstrap;
 use crate::replica::Lineage;
 use crate::store::ClusterTime;
 use std::collections::BTreeSet;
@@ -28,6 +29,12 @@ impl Handle {
     /// Returns the bootstrap and the recoveries of the applied state, oldest first.
     pub(crate) fn foundings(&self) -> Arc<Vec<crate::replica::Founding>> {
         self.running().map(|running| running.published.foundings()).unwrap_or_default()
+    }
+
+    /// Returns the random values of the cluster, or `None` if the applied state has none yet.
+    pub(crate) fn bootstrap(&self) -> Option<Bootstrap> {
+        let foundings = self.foundings();
+        Some(Bootstrap { id: foundings.first()?.value, latest: foundings.last()?.value })
     }
 
     /// Returns the ids that an operator or a recovery has removed.

@@ -88,7 +88,6 @@ impl Follower {
     pub(super) async fn run(mut self) -> Failure {
         self.remote.follow_members();
         loop {
-            self.remote.adopt_members();
             match self.step().await {
                 Ok(pause) => tokio::time::sleep(pause).await,
                 Err(failure) => return failure,

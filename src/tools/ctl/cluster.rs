@@ -7,10 +7,11 @@ use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
 use crate::net::target_member::{Addressee, Way};
-use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::v2_client::{self, GetOptions};
 use crate::v3_client::{
-    self, Call, Caller, Client, Credentials, Endpoint, Failure, Kind, PAUSE, Responses, RetryPolicy, Timeouts,
+    self, Call, Caller, Client, Connection, Credentials, Endpoint, Failure, Failures, Kind, PAUSE, Responses,
+    RetryPolicy, Timeouts,
 };
 use futures_util::future::LocalBoxFuture;
 use prost::Message;
@@ -37,18 +38,7 @@ impl Cluster {
     /// so that it outlives those of the user.
     pub(super) fn new(settings: Rc<Settings>, names: &[String], is_lasting: bool) -> Result<Self> {
         let endpoints: Vec<_> = names.iter().map(|name| settings.endpoint(name)).collect::<Result<_>>()?;
-        let client = Client::new(
-            endpoints.clone(),
-            v3_client::Settings {
-                tls: settings.tls.clone(),
-                credentials: settings.login.clone(),
-                timeouts: Timeouts::default(),
-                retry_policy: RetryPolicy::Endless,
-                may_repeat: |status, kind| status.code() == Code::Unavailable && kind != Kind::Write,
-                follows_members: is_lasting,
-                trace: if settings.is_debug { |line| print_stderr(line) } else { |_| {} },
-            },
-        );
+        let client = Client::new(endpoints.clone(), client_settings(&settings, is_lasting), print_warning);
         let has_logged_in = Cell::new(!matches!(settings.login, Credentials::Password { .. }));
         Ok(Self { settings, endpoints, client, addressee: None, has_logged_in, has_warned: Cell::default() })
     }
@@ -60,7 +50,32 @@ impl Cluster {
 
     /// Returns a client that takes only this way, and accepts no answer of another member.
     pub(super) fn on_way(&self, way: &Way) -> Result<Self> {
-        Ok(Self { addressee: Some(way.addressee), ..self.only(&way.url)? })
+        let only = self.only(&way.url)?;
+        let endpoints = self.client.members.endpoints.only(only.endpoints[0].url.clone());
+        let client = Client::sharing(endpoints, client_settings(&self.settings, false));
+        Ok(Self { addressee: Some(way.addressee), client, ..only })
+    }
+
+    /// The bootstrap of the cluster in use, if it has shown one.
+    pub(super) fn bootstrap(&self) -> Option<u64> {
+        self.client.members.endpoints.bootstrap()
+    }
+
+    /// Waits for a member, and returns the connection in use.
+    pub(super) async fn connect(&self) -> Result<Connection> {
+        self.log_in().await?;
+        let connected = async { self.client.connect().await.map_err(last_failure) };
+        self.within(self.settings.command_timeout, Box::pin(connected)).await
+    }
+
+    /// Ends the use of a connection, and forgets its address. Returns `false` if the user has given that address.
+    pub(super) fn avoid(&self, connection: &Connection) -> bool {
+        self.client.avoid(connection)
+    }
+
+    /// Counts the connections so far.
+    pub(super) fn connections(&self) -> u64 {
+        self.client.members.connections()
     }
 
     /// Whether a call can go to another member if one fails.
@@ -124,26 +139,27 @@ impl Cluster {
     ) -> LocalBoxFuture<'a, Result<Responses>> {
         Box::pin(async move {
             check_size("trying to send", call.request.len(), self.settings.request_bytes_max)?;
-            if !self.has_logged_in.get() {
-                let limit = self.limit(AUTHENTICATE).map(|limit| limit.max(self.settings.dial_timeout));
-                let login = Call::new(AUTHENTICATE.path, AUTHENTICATE.kind, &());
-                let login = self.within(limit, Box::pin(self.send(&login))).await;
-                drop(login.map_err(|error| error.with_code(BAD_CONNECTION))?);
-                self.has_logged_in.set(true);
-            }
+            self.log_in().await?;
             let responses = self.within(limit, Box::pin(self.send(call))).await?;
             check_size("grpc: received", responses.0.len(), self.settings.response_bytes_max)?;
             Ok(responses)
         })
     }
 
+    /// The first login has its own timeout and exit code.
+    async fn log_in(&self) -> Result {
+        if !self.has_logged_in.get() {
+            let limit = self.limit(AUTHENTICATE).map(|limit| limit.max(self.settings.dial_timeout));
+            let login = Call::new(AUTHENTICATE.path, AUTHENTICATE.kind, &());
+            let login = self.within(limit, Box::pin(self.send(&login))).await;
+            drop(login.map_err(|error| error.with_code(BAD_CONNECTION))?);
+            self.has_logged_in.set(true);
+        }
+        Ok(())
+    }
+
     async fn send(&self, call: &Call) -> Result<Responses> {
-        self.client.start(call).await.map_err(|mut failures| match failures.pop() {
-            Some((_, Failure::Settings(reason))) => Error::bad_args(reason),
-            Some((_, Failure::NotSent(unreachable))) => Error::new(FAILED, unreachable.0),
-            Some((_, Failure::Login(status) | Failure::Sent(status))) => status.into(),
-            None => late(),
-        })
+        self.client.start(call).await.map_err(last_failure)
     }
 
     /// Limits the time of some calls, and tells the user why they take so long.
@@ -208,6 +224,27 @@ impl Caller for Limited<'_> {
     /// A command gives its lease up only when the time has passed.
     fn may_retry(_: &Error) -> bool {
         true
+    }
+}
+
+fn client_settings(settings: &Settings, follows_members: bool) -> v3_client::Settings {
+    v3_client::Settings {
+        tls: settings.tls.clone(),
+        credentials: settings.login.clone(),
+        timeouts: Timeouts::default(),
+        retry_policy: RetryPolicy::Endless,
+        may_repeat: |status, kind| status.code() == Code::Unavailable && kind != Kind::Write,
+        follows_members,
+        trace: if settings.is_debug { |line| print_stderr(line) } else { |_| {} },
+    }
+}
+
+fn last_failure(mut failures: Failures) -> Error {
+    match failures.pop() {
+        Some((_, Failure::Settings(reason))) => Error::bad_args(reason),
+        Some((_, Failure::NotSent(unreachable))) => Error::new(FAILED, unreachable.0),
+        Some((_, Failure::Login(status) | Failure::Sent(status))) => status.into(),
+        None => late(),
     }
 }
 

@@ -132,6 +132,7 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
     let given = Given { flags: &|name| globals.text(name).map(str::to_owned), env };
     let timeout = globals.duration("timeout").or(globals.duration("dial-timeout")).unwrap_or(TIMEOUT);
     let mut builder = Client::builder()
+        .warn(print_warning)
         // As in etcd's tool, zero disables `--timeout` but makes `--total-timeout` expire at once.
         .timeout((!timeout.is_zero()).then_some(timeout))
         .total_timeout(total_timeout(globals).unwrap_or(TOTAL_TIMEOUT));

@@ -1,7 +1,8 @@
 //! `watch`: prints changes, and can run a program for each.
 
 use super::keys;
-use crate::net::watch_position::gone_back;
+use crate::net::bootstrap::Anchor;
+use crate::net::watch_position::{bootstrapped_again, gone_back};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
 use crate::tools::cli::failure::{print_stderr, warn_of_ignored};
@@ -10,7 +11,7 @@ use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context, MANY};
 use crate::tools::ctl::error::{BAD_CONNECTION, BAD_INPUT, Error, FAILED, INTERRUPTED, Result};
 use crate::tools::ctl::line::Line;
-use crate::tools::ctl::methods::{RANGE, Reply, WATCH};
+use crate::tools::ctl::methods::{Method, RANGE, Reply, WATCH};
 use crate::tools::ctl::printer::{Format, Printer};
 use crate::tools::ctl::{go, json};
 use crate::v3_client::{Call, PAUSE};
@@ -100,6 +101,8 @@ async fn interact(context: &Context<'_>, cluster: &Cluster) -> Result {
 /// Why a watch has ended.
 pub(super) enum Ended {
     Refused(Error),
+    /// The cluster lacks changes that the watch has seen.
+    GoneBack(Error),
     /// With the response that says so.
     Compacted(Reply),
 }
@@ -108,7 +111,8 @@ pub(super) enum Ended {
 /// the watch. Each change of `progress` asks for the revision. Without it, this function asks at intervals
 /// and keeps the answers to itself, so that a quiet watch does not resume before the history.
 ///
-/// The cluster is known to have had the revision `seen`, which can be 0. The watch ends if the cluster goes back.
+/// The cluster is known to have had the revision `seen`, which can be 0. The watch ends if the cluster goes back,
+/// or if another bootstrap takes its place.
 pub(super) async fn follow(
     cluster: &Cluster,
     mut request: pb::WatchCreateRequest,
@@ -116,6 +120,7 @@ pub(super) async fn follow(
     progress: Option<watch::Receiver<()>>,
     mut receive: impl AsyncFnMut(&Reply, &pb::WatchResponse) -> Result,
 ) -> Result<Ended> {
+    let mut anchor = Anchor::new(cluster.bootstrap());
     loop {
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(request.clone()));
         let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
@@ -142,6 +147,10 @@ pub(super) async fn follow(
             }
             let (revision, next) =
                 (response.header.unwrap_or_default().revision, &mut request.start_revision);
+            // After a restore, the response that follows the first one usually says that the history is compacted.
+            if anchor.has_moved(cluster.bootstrap()) && !response.created {
+                return Ok(Ended::GoneBack(Error::new(FAILED, bootstrapped_again("revision", seen))));
+            }
             if !response.created {
                 let last = response.events.last().and_then(|event| event.kv.as_ref());
                 let reached = last.map_or(revision, |pair| pair.mod_revision);
@@ -163,9 +172,9 @@ pub(super) async fn follow(
                 }
                 seen = revision.min(next.saturating_sub(1));
             } else {
-                let Ok(current) = current_revision(cluster, &request.key).await else { break };
+                let Ok(current) = current_revision(cluster, RANGE, &request.key).await else { break };
                 if current < seen {
-                    return Ok(Ended::Refused(Error::new(FAILED, gone_back("revision", seen, current))));
+                    return Ok(Ended::GoneBack(Error::new(FAILED, gone_back("revision", seen, current))));
                 }
             }
         }
@@ -174,10 +183,10 @@ pub(super) async fn follow(
 }
 
 /// Reads with a quorum. The user of a watch may read its first key.
-async fn current_revision(cluster: &Cluster, key: &Bytes) -> Result<i64> {
+pub(super) async fn current_revision(cluster: &Cluster, range: Method, key: &Bytes) -> Result<i64> {
     let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key.clone() };
     let found =
-        cluster.call(RANGE, &pb::RangeRequest { key, count_only: true, ..Default::default() }).await?;
+        cluster.call(range, &pb::RangeRequest { key, count_only: true, ..Default::default() }).await?;
     Ok(found.decode::<pb::RangeResponse>()?.header.unwrap_or_default().revision)
 }
 
@@ -238,7 +247,7 @@ impl Watch {
         let request = self.request.clone();
         let receive = async |reply: &Reply, response: &pb::WatchResponse| self.receive(reply, response).await;
         match follow(cluster, request, 0, progress, receive).await? {
-            Ended::Refused(error) => {
+            Ended::Refused(error) | Ended::GoneBack(error) => {
                 print_stderr(format_args!("watch was canceled ({})", error.text));
                 Ok(())
             }

@@ -63,9 +63,9 @@ async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, 
         writeln!(io::stdout(), "member {id} is a standby that serves no clients")?;
     }
 
-    let (mut healthy, mut answering) = (0, Vec::new());
+    let (mut healthy, mut answering, mut has_other_cluster) = (0, Vec::new(), false);
     for (member, ways) in &members {
-        if let Some((asked, is_healthy)) = check_member(client, member, ways).await? {
+        if let Some((asked, is_healthy)) = check_member(client, member, ways, &mut has_other_cluster).await? {
             healthy += usize::from(is_healthy);
             answering.push(asked);
         }
@@ -74,7 +74,7 @@ async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, 
     let is_listed = |url: &String| members.iter().any(|(member, _)| member.client_urls.contains(url));
     let unlisted = client.endpoints().into_iter().filter(|url| !is_listed(url));
     answering.extend(unlisted.map(|url| Asked { client: client.clone(), label: url.clone(), url }));
-    if is_split(&answering).await? {
+    if is_split(&answering).await? || has_other_cluster {
         writeln!(
             io::stdout(),
             "cluster is split: there seem to be two clusters, see SPLIT in deploy/repair.md"
@@ -99,7 +99,13 @@ struct Asked {
 }
 
 /// Checks one member. Returns the first way on which it answers, and whether it is healthy.
-async fn check_member(client: &Client, member: &Member, ways: &[Way]) -> io::Result<Option<(Asked, bool)>> {
+/// Sets `has_other_cluster` if one of its URLs leads to another cluster.
+async fn check_member(
+    client: &Client,
+    member: &Member,
+    ways: &[Way],
+    has_other_cluster: &mut bool,
+) -> io::Result<Option<(Asked, bool)>> {
     let (mut out, id) = (io::stdout(), &member.id);
     if ways.is_empty() {
         writeln!(out, "member {id} is unreachable: no available published client urls")?;
@@ -119,6 +125,7 @@ async fn check_member(client: &Client, member: &Member, ways: &[Way]) -> io::Res
             }
             Err(error) => {
                 let reason = reason(&shown, &error);
+                *has_other_cluster |= reason.contains(crate::v2_client::OTHER_CLUSTER);
                 writeln!(out, "failed to check the health of member {id} on {shown}: {reason}")?;
             }
         }

@@ -1,10 +1,14 @@
 //! `make-mirror`: copies keys to another cluster, and then each of their changes.
 
+mod destination;
+
 use super::watch::{self, Ended};
 use crate::embed::v3::Keys;
+use crate::net::bootstrap::Anchor;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::mvccpb::{Event, KeyValue, event::EventType};
+use crate::tools::cli::failure::print_warning;
 use crate::tools::cli::flags::{Flag, Parsed};
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context};
@@ -13,6 +17,7 @@ use crate::tools::ctl::line::Line;
 use crate::tools::ctl::methods::{Method, PUT, RANGE, Reply, TXN};
 use crate::tools::ctl::settings::{GLOBAL_FLAGS, Settings};
 use bytes::Bytes;
+use destination::Destination;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,7 +43,14 @@ const FLAGS: &[Flag] = &[
 
 const NOTES: &str = "\
 It runs until it is stopped or a write fails, and prints the number of copied changes every 30 seconds. \
-The copies have their own revisions, and no leases. Other keys in the destination are unchanged.";
+The copies have their own revisions, and no leases. Other keys in the destination are unchanged. It stops if \
+the destination leads to the source, or if the source loses its data.";
+
+const NEW_DESTINATION: &str = "the destination was restored or bootstrapped again";
+
+/// What the user can do after the source has lost its data.
+const KEPT_COPY: &str = "The mirror has stopped, and the destination keeps its copy. To use it, move the clients there, \
+    or run make-mirror in the other direction. Starting this mirror again would overwrite the copy with the source's keys";
 
 pub(super) const COMMAND: Command = Command::new(
     "make-mirror DESTINATION",
@@ -49,14 +61,19 @@ pub(super) const COMMAND: Command = Command::new(
 .flags(FLAGS)
 .notes(NOTES);
 
-struct Mirror {
-    source: Cluster,
-    destination: Cluster,
+struct Mirror<'a> {
+    source: &'a Cluster,
+    destination: Destination<'a>,
     keys: Keys,
     prefix_bytes: usize,
     new_prefix: Bytes,
     txn_ops: usize,
-    copied: Cell<u64>,
+    copied: &'a Cell<u64>,
+    source_anchor: Anchor,
+    /// The first ID that the source has shown, or 0.
+    source_id: u64,
+    /// The bootstrap that has received the copy.
+    destination_anchor: Anchor,
 }
 
 async fn run(context: &Context<'_>) -> Result {
@@ -69,20 +86,26 @@ async fn run(context: &Context<'_>) -> Result {
             return Err(Error::bad_args("--dest-prefix and --no-dest-prefix are mutually exclusive"));
         }
     };
-    let mirror = Mirror {
-        source: context.lasting_cluster().await?,
-        destination: Cluster::new(Rc::new(destination_settings(line)?), &[line.text(0)?.to_owned()], true)?,
-        keys: Keys::prefix(prefix),
+    let (source, keys, copied) = (&context.lasting_cluster().await?, Keys::prefix(prefix), &Cell::new(0));
+    let destination = Cluster::new(Rc::new(destination_settings(line)?), &[line.text(0)?.to_owned()], true)?;
+    let are_disjoint = !prefix.starts_with(new_prefix) && !new_prefix.starts_with(prefix);
+    let mut mirror = Mirror {
+        source,
+        destination: Destination::new(destination, source, keys.key.clone(), are_disjoint),
+        keys,
         prefix_bytes: prefix.len(),
         new_prefix: Bytes::copy_from_slice(new_prefix.as_bytes()),
         txn_ops: usize::try_from(line.flags.int("max-txn-ops")).ok().filter(|n| *n > 0).unwrap_or(TXN_OPS),
-        copied: Cell::new(0),
+        copied,
+        source_anchor: Anchor::new(None),
+        source_id: 0,
+        destination_anchor: Anchor::new(None),
     };
-    let mut copy = Box::pin(mirror.copy(line.flags.int("rev")));
+    let mut copy = Box::pin(mirror.run(line.flags.int("rev")));
     loop {
         match tokio::time::timeout(REPORT_INTERVAL, &mut copy).await {
             Ok(ended) => return ended,
-            Err(_) => context.printer().say(&mirror.copied.get())?,
+            Err(_) => context.printer().say(&copied.get())?,
         }
     }
 }
@@ -101,28 +124,77 @@ fn destination_settings(line: &Line) -> Result<Settings> {
     let (mut settings, limits) =
         (Settings::new(&Line { flags, args: Vec::new(), args_before_dashes: None })?, &line.flags);
     settings.command_timeout = limits.duration("command-timeout");
+    settings.dial_timeout = limits.duration("dial-timeout").unwrap_or(settings.dial_timeout);
+    settings.is_debug = limits.bool("debug");
     if let Ok(bytes @ 1..) = usize::try_from(limits.int("max-request-bytes")) {
         settings.request_bytes_max = bytes;
     }
     Ok(settings)
 }
 
-impl Mirror {
+impl Mirror<'_> {
     /// Only returns with an error.
-    async fn copy(&self, from: i64) -> Result {
+    async fn run(&mut self, from: i64) -> Result {
+        self.destination.connect().await?;
+        self.source_anchor = Anchor::new(self.source.bootstrap());
+        loop {
+            self.destination_anchor = Anchor::new(self.destination.bootstrap());
+            match self.copy(from).await {
+                Err(error) if error.text == NEW_DESTINATION => {
+                    print_warning(&format!("{NEW_DESTINATION}; copying again from the start"));
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    /// Only returns with an error.
+    async fn copy(&mut self, from: i64) -> Result {
         let copied = if from > 1 { 0 } else { self.copy_keys().await? };
-        let start_revision = from.max(copied + 1);
+        let (source, start_revision) = (self.source, from.max(copied + 1));
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
         let request = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        let apply = async |_: &Reply, response: &pb::WatchResponse| self.copy_changes(&response.events).await;
-        Err(match watch::follow(&self.source, request, copied, None, apply).await? {
+        let apply = async |_: &Reply, response: &pb::WatchResponse| {
+            self.check_source(response.header)?;
+            self.copy_changes(&response.events).await
+        };
+        Err(match watch::follow(source, request, copied, None, apply).await? {
             Ended::Refused(error) => error,
+            Ended::GoneBack(error) => source_lost(&error.text),
+            Ended::Compacted(..) if self.has_other_source() => source_lost(watch::COMPACTED),
             Ended::Compacted(..) => Error::new(FAILED, watch::COMPACTED),
         })
     }
 
+    fn has_other_source(&mut self) -> bool {
+        self.source_anchor.has_moved(self.source.bootstrap())
+    }
+
+    /// Fails if a response comes from another cluster than the first one did.
+    fn check_source(&mut self, header: Option<pb::ResponseHeader>) -> Result {
+        // Different IDs prove a change, also for an etcd. Equal ones prove nothing.
+        let id = header.unwrap_or_default().cluster_id;
+        if self.source_id == 0 {
+            self.source_id = id;
+        }
+        if self.has_other_source() || (id != 0 && id != self.source_id) {
+            return Err(source_lost("the source was restored or bootstrapped again"));
+        }
+        Ok(())
+    }
+
+    /// Fails if the destination lacks the earlier writes, because it is another bootstrap.
+    async fn write(&mut self, method: Method, request: &impl prost::Message, changes: usize) -> Result {
+        self.destination.write(method, request).await?;
+        self.copied.set(self.copied.get() + changes as u64);
+        if self.destination_anchor.has_moved(self.destination.bootstrap()) {
+            return Err(Error::new(FAILED, NEW_DESTINATION));
+        }
+        Ok(())
+    }
+
     /// Copies the keys of one revision, and returns it.
-    async fn copy_keys(&self) -> Result<i64> {
+    async fn copy_keys(&mut self) -> Result<i64> {
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
         let mut request = pb::RangeRequest { key, range_end, limit: PAGE_KEYS, ..Default::default() };
         loop {
@@ -132,15 +204,18 @@ impl Mirror {
                     request.limit /= 2;
                     continue;
                 }
+                Err(error) if self.has_other_source() || error.text.ends_with("is a future revision") => {
+                    return Err(source_lost(&error.text));
+                }
                 reply => reply?.decode()?,
             };
+            self.check_source(page.header)?;
             request.limit = PAGE_KEYS.min(request.limit * 2);
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;
             }
             for pair in &page.kvs {
-                self.destination.call(patient(PUT), &self.put(pair)).await?;
-                self.copied.set(self.copied.get() + 1);
+                self.write(patient(PUT), &self.put(pair), 1).await?;
             }
             match page.kvs.last().filter(|_| page.more) {
                 Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
@@ -149,13 +224,13 @@ impl Mirror {
         }
     }
 
-    async fn copy_changes(&self, events: &[Event]) -> Result {
+    async fn copy_changes(&mut self, events: &[Event]) -> Result {
         let revision = |event: &Event| event.kv.as_ref().map(|pair| pair.mod_revision);
         let revisions = events.chunk_by(|a, b| revision(a) == revision(b));
-        for part in revisions.flat_map(|events| events.chunks(self.txn_ops)) {
+        let txn_ops = self.txn_ops;
+        for part in revisions.flat_map(|events| events.chunks(txn_ops)) {
             let success = part.iter().map(|event| self.operation(event)).collect();
-            self.destination.call(TXN, &pb::TxnRequest { success, ..Default::default() }).await?;
-            self.copied.set(self.copied.get() + part.len() as u64);
+            self.write(TXN, &pb::TxnRequest { success, ..Default::default() }, part.len()).await?;
         }
         Ok(())
     }
@@ -175,6 +250,10 @@ impl Mirror {
         let key = [&self.new_prefix[..], pair.key.get(self.prefix_bytes..).unwrap_or_default()].concat();
         pb::PutRequest { key: key.into(), value: pair.value.clone(), ..Default::default() }
     }
+}
+
+fn source_lost(reason: &str) -> Error {
+    Error::new(FAILED, format_args!("{reason}. {KEPT_COPY}"))
 }
 
 /// A mirror waits for a cluster that is down, unless `--command-timeout` is set.
