@@ -7,6 +7,8 @@
 //!   The body may contain them as a form.
 //! - `POST` requests the cut-over; with `force=true`, even if the etcd does not answer.
 //! - `DELETE` ends it, and empties the cluster.
+//!
+//! After the etcd has lost its data, `GET` shows `sourceLost`, and `POST` and `DELETE` need `force=true`.
 
 use crate::frontend::http::compat::form;
 use crate::frontend::http::incoming::Incoming;
@@ -18,7 +20,7 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::member::Consistency;
 use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Event;
-use crate::transfer::migration::{left_behind, split_credentials};
+use crate::transfer::migration::{SOURCE_LOST, has_lost_source, left_behind, split_credentials};
 use bytes::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value, json};
@@ -123,6 +125,11 @@ pub(crate) async fn handle(
         Method::POST | Method::DELETE if phase.is_none_or(|phase| phase == MigrationPhase::Finished) => {
             return conflict("there is no migration in progress");
         }
+        Method::POST | Method::DELETE
+            if !parameters.force && before.as_deref().is_some_and(has_lost_source) =>
+        {
+            return conflict(SOURCE_LOST);
+        }
         Method::POST
             if !parameters.force && before.as_ref().is_some_and(|migration| !migration.is_complete) =>
         {
@@ -164,7 +171,9 @@ async fn status(app: &App, parameters: &Parameters) -> Response {
         status["also"] = json!(migration.also);
         status["complete"] = migration.is_complete.into();
         status["report"] = migration.report.as_str().into();
-        if !migration.is_finished() {
+        if has_lost_source(migration) {
+            status["sourceLost"] = true.into();
+        } else if !migration.is_finished() {
             let etcd = app.forwarder.etcd(&migration.from, &migration.authorization);
             status["etcdIndex"] = Value::Null;
             if let Ok(etcd) = etcd {

@@ -3,7 +3,7 @@
 use crate::store::Key;
 use crate::text::printable;
 use crate::tools::connection::ConnectionArgs;
-use crate::transfer::migration::split_credentials;
+use crate::transfer::migration::{SOURCE_LOST, split_credentials};
 use crate::transfer::report::{self, NAMES_SHOWN, warn};
 use crate::v2_client::{Client, Error};
 use reqwest::Method;
@@ -35,6 +35,7 @@ struct Status {
     /// This and the other optional fields are missing if the member is older than the command.
     also: Option<Vec<String>>,
     complete: bool,
+    source_lost: bool,
     index: u64,
     keys: u64,
     etcd_index: Option<u64>,
@@ -46,6 +47,12 @@ struct Status {
     report: String,
     events: Vec<WriteEvent>,
     forwarded: BTreeSet<u64>,
+}
+
+impl Status {
+    fn check_source(self) -> Result<Self, Failure> {
+        if self.source_lost { Err(Failure::Refused(SOURCE_LOST.to_owned())) } else { Ok(self) }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -115,9 +122,9 @@ async fn warn_of_left_behind(cluster: &Cluster<'_>) -> bool {
     !warnings.is_empty()
 }
 
-/// Ends a migration, and empties the new cluster.
-pub(crate) async fn abort(cluster: &Cluster<'_>) -> Result<String, Failure> {
-    cluster.send(Method::DELETE, "").await?;
+/// Ends a migration, and empties the new cluster. That needs `force` if the etcd has lost its data.
+pub(crate) async fn abort(cluster: &Cluster<'_>, force: bool) -> Result<String, Failure> {
+    cluster.send(Method::DELETE, &format!("force={force}")).await?;
     Ok("The cluster is empty again. Its clients must use the etcd.".to_owned())
 }
 
@@ -126,12 +133,17 @@ pub(crate) async fn abort(cluster: &Cluster<'_>) -> Result<String, Failure> {
 async fn copy(cluster: &Cluster<'_>) -> Result<String, Failure> {
     let (mut keys, mut shown, mut before) = (0, Instant::now(), u64::MAX);
     loop {
-        let status = cluster.status("").await?;
+        let status = cluster.status("").await?.check_source()?;
         let has_quorum = status.etcd_has_quorum != Some(false);
-        let lag = status.etcd_index.filter(|_| has_quorum).map(|index| index.saturating_sub(status.index));
+        let lag = status.etcd_index.filter(|_| has_quorum).and_then(|index| index.checked_sub(status.index));
         let rate = status.keys.saturating_sub(keys) as f64 / shown.elapsed().as_secs_f64();
         (keys, shown) = (status.keys, Instant::now());
-        let problem = if status.etcd_index.is_some() { "has no quorum" } else { "does not answer" };
+        let problem = match status.etcd_index {
+            None => "does not answer",
+            // Either one member lags, or the copier is about to find that the data is lost.
+            Some(_) if has_quorum => "answers with a lower index than the copy has",
+            Some(_) => "has no quorum",
+        };
         let behind = lag.map_or(format!("the etcd {problem}"), |lag| format!("{lag} changes behind"));
         let is_up_to_date = lag.is_some_and(|lag| lag <= LAG_MAX || status.index >= before);
         before = status.etcd_index.unwrap_or(u64::MAX);
@@ -200,6 +212,10 @@ async fn find_direct_writes(
 ) -> Result<Option<String>, Failure> {
     loop {
         let status = cluster.status(&format!("seconds={seconds}")).await?;
+        if status.source_lost && !may_wait {
+            return Ok(None);
+        }
+        let status = status.check_source()?;
         if let Some(text) = direct_writes(&status, &forwarded_writes(cluster, seconds).await?) {
             return Ok(Some(format!(
                 "in the last {seconds} s, clients have written to the etcd directly: {text}"

@@ -21,7 +21,7 @@ use to_etcd::copy_to_etcd;
                       copy the keys of a running etcd, and follow it\n  \
                       quorate import --to QUORATE --cut-over [--force]\n      \
                       let the new cluster take over\n  \
-                      quorate import --to QUORATE --abort\n      \
+                      quorate import --to QUORATE --abort [--force]\n      \
                       empty the new cluster again\n  \
                       quorate import --from-dir DIR --out FILE [--v3]\n      \
                       convert the data of a stopped etcd to a backup\n  \
@@ -44,8 +44,8 @@ pub(crate) struct Args {
     /// Let the new cluster take over from etcd
     #[arg(long)]
     cut_over: bool,
-    /// Take over even if clients still write directly to etcd, or if etcd is lost
-    #[arg(long, conflicts_with_all = ["from", "abort", "from_dir"])]
+    /// Take over even if clients still write directly to etcd, or if etcd is lost. With --abort, discard the only copy
+    #[arg(long, conflicts_with_all = ["from", "from_dir"])]
     force: bool,
     /// Refuse the cut-over if a client wrote directly to etcd in the last SECONDS
     #[arg(long, value_name = "SECONDS", default_value_t = 60, conflicts_with_all = ["from", "abort", "from_dir"])]
@@ -72,7 +72,7 @@ impl Tool for Args {
 async fn execute(args: &Args) -> Result<String, Failure> {
     let cluster = Cluster::new(&args.to, &args.security)?;
     if args.abort {
-        return Ok(abort(&cluster).await?);
+        return Ok(abort(&cluster, args.force).await?);
     }
     if args.cut_over {
         return Ok(cut_over(&cluster, args.force, args.observe).await?);
@@ -99,6 +99,7 @@ mod tests {
             "import --from http://a,http://b --to http://c --also /_x",
             "import --to http://c --cut-over --force --observe 5",
             "import --abort",
+            "import --abort --force",
             "import --from-dir d --out f --allow-damaged-end",
         ] {
             assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());

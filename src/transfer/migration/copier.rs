@@ -7,12 +7,14 @@
 //! 3. When the operator requests the cut-over, it reads all keys again, because refreshed TTLs are
 //!    in no event, and ends the migration.
 //!
-//! If it fails, it puts the reason into the state, which also ends a cut-over.
+//! If it fails, it puts the reason into the state, which also ends a cut-over. If the etcd has lost its data
+//! (`continuity`), nothing is copied any more, and only a forced cut-over or an abort ends the migration.
 //!
 //! The changes that arrive during a listing wait in memory. To compare a listing of index 90 with
 //! the copy, the copier first applies the changes up to 90, and no others.
 
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
+use super::continuity::{LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::follow;
 use super::queue::{Change, Receiver, queue};
@@ -78,6 +80,8 @@ enum CopyError {
     /// Another member copies now, or the migration has ended.
     #[error("another member continues")]
     Replaced,
+    #[error("{SOURCE_LOST}")]
+    SourceLost,
     #[error("{0}")]
     Failed(String),
 }
@@ -89,10 +93,13 @@ pub(crate) async fn run(member: Handle, tls: TlsFiles) {
         sleep(INTERVAL).await;
         let status = member.status();
         let leads = status.leader != 0 && status.leader == status.id;
-        if !leads || unfinished(&member.summary()).is_none() {
-            continue;
-        }
-        match copy(&member, &tls).await {
+        let Some(migration) = unfinished(&member.summary()).filter(|_| leads) else { continue };
+        let ended = if has_lost_source(&migration) {
+            without_source(&member, &migration).await
+        } else {
+            copy(&member, &tls).await
+        };
+        match ended {
             Ok(()) | Err(CopyError::Replaced) => {}
             Err(error) => {
                 tracing::warn!(%error, "copying the keys of the etcd was interrupted");
@@ -108,16 +115,66 @@ fn unfinished(summary: &Summary) -> Option<Arc<Migration>> {
 
 /// Copies until another member does so, or until a cut-over has succeeded or failed.
 async fn copy(member: &Handle, tls: &TlsFiles) -> Result<(), CopyError> {
-    let id = rand::random();
+    // A new leader may not have applied yet that its predecessor has stopped the migration.
+    let summary = Arc::clone(&member.read(Consistency::Linearizable).await?.summary);
+    if unfinished(&summary).is_none_or(|migration| has_lost_source(&migration)) {
+        return Ok(());
+    }
+    let id = rand::random_range(..STOPPED_COPIER);
     member.migrate(MigrationStep::Claim(id)).await?;
     let Err(error) = copy_as(id, member, tls).await else { return Ok(()) };
     let migration = unfinished(&member.summary()).filter(|migration| migration.copier == id);
     let migration = migration.ok_or(CopyError::Replaced)?;
+    if matches!(error, CopyError::SourceLost) {
+        member.migrate(MigrationStep::Claim(STOPPED_COPIER)).await?;
+        return Err(error);
+    }
     let reason = error.to_string();
     if migration.phase() == MigrationPhase::CuttingOver || migration.report != reason {
         member.migrate(MigrationStep::Fail(MigrationFailure { copier: id, reason })).await?;
     }
     Err(error)
+}
+
+/// Reports that the etcd has lost its data, or finishes a forced cut-over with what was copied before.
+async fn without_source(member: &Handle, migration: &Migration) -> Result<(), CopyError> {
+    let is_cutting_over = migration.phase() == MigrationPhase::CuttingOver;
+    if is_cutting_over && migration.force {
+        let finish =
+            without_etcd("The etcd has lost its data", member.summary().index, migration.is_complete);
+        return take_over(member, MigrationFinish { copier: STOPPED_COPIER, ..finish }).await;
+    }
+    if is_cutting_over || migration.report != SOURCE_LOST {
+        let failure = MigrationFailure { copier: STOPPED_COPIER, reason: SOURCE_LOST.to_owned() };
+        member.migrate(MigrationStep::Fail(failure)).await?;
+    }
+    Ok(())
+}
+
+async fn take_over(member: &Handle, finish: MigrationFinish) -> Result<(), CopyError> {
+    let last_index = finish.last_index;
+    member.migrate(MigrationStep::Finish(finish)).await?;
+    if unfinished(&member.summary()).is_some() {
+        return Err(CopyError::Replaced);
+    }
+    tracing::info!(last_index, "the cluster has taken over from the etcd");
+    Ok(())
+}
+
+/// The step that takes over a copy of `last_index` without a last comparison.
+fn without_etcd(reason: &str, last_index: u64, is_complete: bool) -> MigrationFinish {
+    let missing = if is_complete { "" } else { ". The copy was not complete, so some keys are missing" };
+    let report = format!(
+        "{reason}. The keys are those of index {last_index}, and each TTL begins again with at least \
+         {LOST_TTL_MIN:?}. Later changes are lost{missing}"
+    );
+    MigrationFinish {
+        last_index,
+        report,
+        first_event: last_index + LOST_INDEXES,
+        ttl_min_ms: LOST_TTL_MIN.as_millis() as u64,
+        ..MigrationFinish::default()
+    }
 }
 
 /// Copies after the migration was claimed with this id.
@@ -130,8 +187,11 @@ async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyErr
     let (sender, changes) = queue(CHANGES_BYTES_MAX);
     let mut follower = JoinSet::new(); // ends the tasks when it is dropped
     let followed = Arc::clone(&etcd);
-    follower
-        .spawn(supervisor::task("follow-etcd", async move { follow(&followed, seen + 1, &sender).await }));
+    let latest =
+        member.read(Consistency::Local).await?.store.history().last().map(|event| LastEvent::of_copy(event));
+    follower.spawn(supervisor::task("follow-etcd", async move {
+        follow(&followed, seen + 1, latest, &sender).await
+    }));
     let probed = Arc::clone(&etcd);
     follower.spawn(supervisor::task("probe-etcd", async move {
         loop {
@@ -204,6 +264,14 @@ impl Copier<'_> {
         }
     }
 
+    /// Like [`Self::catch_up`], for an index that was read with a quorum after the last change was applied.
+    async fn catch_up_with_quorum(&mut self, index: u64) -> Result<(), CopyError> {
+        if index < self.seen {
+            return Err(CopyError::SourceLost);
+        }
+        self.catch_up(index).await
+    }
+
     /// Applies the changes that have arrived, up to the index `last`. Waits for the first one, but
     /// not for long.
     async fn apply_changes(&mut self, last: u64) -> Result<(), CopyError> {
@@ -214,12 +282,12 @@ impl Copier<'_> {
             None => timeout(INTERVAL, self.changes.recv()).await.ok().flatten(),
         };
         while let Some(change) = next {
-            let is_restart = matches!(change, Change::Restart(_));
-            if is_restart && import.index > 0 {
+            let is_alone = matches!(change, Change::Restart(_) | Change::Lost(_));
+            if is_alone && import.index > 0 {
                 self.held = Some(change); // needs a step of its own
                 break;
             }
-            if !is_restart && change.index() > last {
+            if !is_alone && change.index() > last {
                 self.held = Some(change);
                 import.index = last;
                 break;
@@ -236,6 +304,7 @@ impl Copier<'_> {
                     import.first_event = first;
                     self.is_complete = false;
                 }
+                Change::Lost(_) => return Err(CopyError::SourceLost),
             }
             next = if bytes < IMPORT_BYTES { self.changes.try_recv() } else { None };
         }
@@ -251,7 +320,7 @@ impl Copier<'_> {
     async fn import_differences(&mut self, migration: &Migration, ttls: bool) -> Result<Found, CopyError> {
         // The events show which hidden keys exist.
         let index = self.etcd.index(true).await?;
-        self.catch_up(index).await?;
+        self.catch_up_with_quorum(index).await?;
         let view = self.member.read(Consistency::Local).await?;
         let mut hidden: BTreeSet<Key> = hidden_keys(&view.store).collect();
         hidden.extend(migration.also.iter().map(|path| Key::parse(path.as_bytes())));
@@ -284,7 +353,7 @@ impl Copier<'_> {
         while self.seen != listing.index {
             // The copy contains later changes already.
             listing = self.etcd.list(&path.to_string()).await?;
-            self.catch_up(listing.index).await?;
+            self.catch_up_with_quorum(listing.index).await?;
         }
         found.indexes.insert(listing.index);
         let view = self.member.read(Consistency::Local).await?;
@@ -330,13 +399,7 @@ impl Copier<'_> {
             }
             Err(error) => return Err(error.into()),
         };
-        let last_index = finish.last_index;
-        self.member.migrate(MigrationStep::Finish(MigrationFinish { copier: self.id, ..finish })).await?;
-        if unfinished(&self.member.summary()).is_some() {
-            return Err(CopyError::Replaced);
-        }
-        tracing::info!(last_index, "the cluster has taken over from the etcd");
-        Ok(())
+        take_over(self.member, MigrationFinish { copier: self.id, ..finish }).await
     }
 
     /// Checks that the etcd answers. With `force`, tries until the deadline, because the etcd may just
@@ -367,20 +430,7 @@ impl Copier<'_> {
                 break;
             }
         }
-        let last_index = self.seen;
-        let missing =
-            if self.is_complete { "" } else { ". The copy was not complete, so some keys are missing" };
-        let report = format!(
-            "{error}. The keys are those of index {last_index}, and each TTL begins again with at least \
-             {LOST_TTL_MIN:?}. Later changes are lost{missing}"
-        );
-        Ok(MigrationFinish {
-            last_index,
-            report,
-            first_event: last_index + LOST_INDEXES,
-            ttl_min_ms: LOST_TTL_MIN.as_millis() as u64,
-            ..MigrationFinish::default()
-        })
+        Ok(without_etcd(&error.to_string(), self.seen, self.is_complete))
     }
 
     /// Compares all keys at one index, after the requests that were on their way have arrived.

@@ -13,12 +13,13 @@
 //!
 //! Indexes without an event are refreshed TTLs and internal writes of etcd.
 
+use super::continuity::{LastEvent, is_lost};
 use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of};
 use super::queue::{Change, Sender};
 use crate::text::root_cause;
 use crate::v2_client::{ApiError, Response};
 use futures_util::StreamExt as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Number of simultaneous requests while there are events to catch up with. Each returns one event, and etcd
@@ -31,7 +32,7 @@ const SILENCE: Duration = Duration::from_millis(100);
 
 /// Time until it is certain that there is no event, although the index has increased. A busy machine
 /// may send an event late, and a watcher would miss it.
-const CONFIRMED_SILENCE: Duration = Duration::from_millis(500);
+pub(super) const CONFIRMED_SILENCE: Duration = Duration::from_millis(500);
 
 /// Number of events that are skipped if etcd forgets events again and again before they are read. It
 /// keeps 1,000, so there is time to read the others.
@@ -40,11 +41,14 @@ const EVENTS_SKIPPED: u64 = 300;
 /// Pause after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// Time between two checks that the etcd still has its data. One also follows each failure.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Error 401 of the v2 API: the history no longer contains the index.
 const EVENT_INDEX_CLEARED: u16 = 401;
 
 /// The answer to one watch.
-enum Answer {
+pub(super) enum Answer {
     /// The first event from the requested index on. The watch was registered at an index.
     Event(u64, Box<Response>),
     /// No event, and the index at which the watch was registered.
@@ -52,10 +56,11 @@ enum Answer {
     Cleared(u64),
 }
 
-/// Sends all changes from the index `next` on, until the receiver is dropped.
-pub(super) async fn follow(etcd: &Etcd, mut next: u64, changes: &Sender) {
+/// Sends all changes from the index `next` on, until the receiver is dropped or the etcd has lost its data.
+/// `latest` is the last event before that index.
+pub(super) async fn follow(etcd: &Etcd, mut next: u64, mut latest: Option<LastEvent>, changes: &Sender) {
     let mut is_interrupted = false;
-    while let Err(error) = follow_from(etcd, &mut next, changes).await {
+    while let Err(error) = follow_from(etcd, &mut next, &mut latest, changes).await {
         if !std::mem::replace(&mut is_interrupted, true) {
             tracing::warn!(%error, next, "cannot follow the changes of the etcd; trying again");
         }
@@ -64,12 +69,26 @@ pub(super) async fn follow(etcd: &Etcd, mut next: u64, changes: &Sender) {
 }
 
 /// Like [`follow`], but ends if no member answers.
-async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender) -> Result<(), EtcdError> {
+async fn follow_from(
+    etcd: &Etcd,
+    next: &mut u64,
+    latest: &mut Option<LastEvent>,
+    changes: &Sender,
+) -> Result<(), EtcdError> {
     let mut known = *next;
     let mut silent_at: Option<u64> = None;
     let mut is_alone = false;
     let mut was_cleared = false;
+    let mut checked: Option<Instant> = None;
     while !changes.is_closed() {
+        if checked.is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL) {
+            if is_lost(etcd, *next - 1, latest.as_ref()).await? {
+                changes.send(Change::Lost(*next - 1)).await;
+                return Ok(());
+            }
+            checked = Some(Instant::now());
+        }
+
         let is_confirmation = silent_at.is_some_and(|seen| seen >= *next);
         let last =
             if std::mem::take(&mut is_alone) { *next } else { known.clamp(*next, *next + REQUESTS_MAX - 1) };
@@ -89,6 +108,7 @@ async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender) -> Result<()
                         *next = (*next).max(registered + 1);
                         break;
                     }
+                    *latest = Some(LastEvent::of_etcd(&event));
                     Change::Event(event)
                 }
                 Answer::Silent(registered) => {
@@ -122,7 +142,7 @@ async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender) -> Result<()
 }
 
 /// Waits for the first event from `index` on. It must begin to arrive within `silence`.
-async fn watch(etcd: &Etcd, index: u64, silence: Duration) -> Result<Answer, EtcdError> {
+pub(super) async fn watch(etcd: &Etcd, index: u64, silence: Duration) -> Result<Answer, EtcdError> {
     let mut response = etcd.get("/", &format!("wait=true&recursive=true&waitIndex={index}")).await?;
     let registered = index_of(&response)?;
     let is_error = !response.status().is_success();

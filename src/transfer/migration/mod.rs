@@ -32,6 +32,7 @@
 //! `left_behind` counts and names these, as far as the etcd shows them.
 
 mod compare;
+mod continuity;
 mod copier;
 mod etcd;
 mod events;
@@ -41,6 +42,7 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use continuity::{SOURCE_LOST, has_lost_source};
 pub(crate) use copier::run as copy_from_etcd;
 pub(crate) use etcd::{EtcdError, EtcdRequest, index_of, read_body, split_credentials};
 pub(crate) use forwarder::Forwarder;

@@ -12,6 +12,8 @@ pub(super) enum Change {
     Seen(u64),
     /// The history begins with this index. Events before it are lost.
     Restart(u64),
+    /// The etcd no longer has the changes up to this index. Nothing follows.
+    Lost(u64),
 }
 
 impl Change {
@@ -19,7 +21,7 @@ impl Change {
     pub(super) fn index(&self) -> u64 {
         match self {
             Self::Event(event) => event.node.modified_index,
-            Self::Seen(index) => *index,
+            Self::Seen(index) | Self::Lost(index) => *index,
             Self::Restart(first) => first - 1,
         }
     }

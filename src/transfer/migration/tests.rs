@@ -202,7 +202,7 @@ async fn expect_all_events(fault: Fault) {
     let etcd = FakeEtcd::start(4, 10, fault).await;
     let etcd = Etcd::new(&[etcd.url], "", &TlsFiles::default()).unwrap();
     let (sender, mut changes) = queue(1 << 20);
-    let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
+    let follower = tokio::spawn(async move { follow(&etcd, 1, None, &sender).await });
     for expected in 1..=4 {
         let change = wait_for("a change", changes.recv()).await.unwrap();
         assert!(
@@ -218,7 +218,7 @@ async fn a_busy_etcd_is_caught_up_with() {
     let etcd = FakeEtcd::start(1000, 10, Fault::Forgetful).await;
     let etcd = Etcd::new(&[etcd.url], "", &TlsFiles::default()).unwrap();
     let (sender, mut changes) = queue(1 << 20);
-    let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
+    let follower = tokio::spawn(async move { follow(&etcd, 1, None, &sender).await });
     let mut restarts = 0;
     while let Change::Restart(_) = wait_for("a change", changes.recv()).await.unwrap() {
         restarts += 1;

@@ -23,7 +23,7 @@ use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, WatchRequest};
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
-use crate::transfer::migration::{EtcdError, EtcdRequest, index_of, read_body};
+use crate::transfer::migration::{EtcdError, EtcdRequest, SOURCE_LOST, has_lost_source, index_of, read_body};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Request, Uri};
 use std::sync::Arc;
@@ -116,6 +116,10 @@ async fn forward(
     }
     let Some(migration) = migration.filter(|migration| !migration.is_finished()) else { return Ok(None) };
     let answer = async {
+        // Reads would miss the keys, and the cut-over would drop the writes.
+        if has_lost_source(&migration) {
+            return Err(EtcdError::Unsuitable(SOURCE_LOST));
+        }
         let etcd = app.forwarder.etcd(&migration.from, &migration.authorization)?;
         if is_delegated {
             request.authorization = etcd.authorization();
