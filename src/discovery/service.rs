@@ -4,7 +4,7 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
-use crate::net::http;
+use crate::net::{body, http};
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
 use crate::v2_client;
@@ -226,13 +226,8 @@ impl Service {
         let index =
             response.headers().get("X-Etcd-Index").and_then(|value| value.to_str().ok()?.parse().ok());
         let status = response.status().as_u16();
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| error_chain(&error.without_url()))? {
-            if body.len() + chunk.len() > MAX_RESPONSE {
-                return Err(format!("the response has more than {MAX_RESPONSE} bytes"));
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let body = body::read(&mut response, MAX_RESPONSE, timeout).await;
+        let body = body.map_err(|error| error.to_string())?.into();
         Ok(HttpResponse { status, index, body })
     }
 }

@@ -4,6 +4,7 @@ use super::client::{Client, Connection};
 use super::error::Error;
 use super::types::Event;
 use super::{local, remote};
+use crate::net::backoff::Backoff;
 use crate::net::watch_position::{gone_back, implied_by_start};
 use crate::system::boot_time::BootTime;
 use futures_util::future::BoxFuture;
@@ -92,12 +93,15 @@ impl WatchRequest {
 
     /// Waits for a quorum, and fails if the whole cluster is far behind the start of the watch.
     async fn check_start(&self, after: u64) -> Result<(), Error> {
+        let mut backoff = Backoff::OUTAGE;
         loop {
             match self.client.current_index(&self.key).await {
                 Ok(index) if index < implied_by_start(after) => {
                     return Err(Error::EventsLost(gone_back("index", after, index)));
                 }
-                Err(error) if error.is_transient() && !self.client.is_stopped() => sleep(PAUSE).await,
+                Err(error) if error.is_transient() && !self.client.is_stopped() => {
+                    sleep(backoff.pause()).await
+                }
                 read => return read.map(drop),
             }
         }

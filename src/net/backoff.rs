@@ -22,6 +22,9 @@ impl Backoff {
     /// For the calls of a library.
     pub(crate) const SHORT: Self = Self::new(Duration::from_millis(100), Duration::from_millis(500));
 
+    /// For a client that waits for the end of an outage.
+    pub(crate) const OUTAGE: Self = Self::new(Duration::from_millis(250), Duration::from_secs(2));
+
     pub(crate) const fn new(first: Duration, max: Duration) -> Self {
         Self { first, next: first, max }
     }

@@ -1,6 +1,7 @@
 //! Networking that clients and servers share: URLs, name resolution, sockets and retries.
 
 pub(crate) mod backoff;
+pub(crate) mod body;
 pub(crate) mod bootstrap;
 pub(crate) mod http;
 pub(crate) mod resolver;

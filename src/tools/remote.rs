@@ -1,10 +1,11 @@
 //! The requests of a command, to one member after the other.
 
 use super::tool::Failure;
-use crate::text::root_cause;
+use crate::net::backoff::Backoff;
+use crate::net::body;
 use crate::tools::connection::ConnectionArgs;
 use crate::v2_client::Client;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use reqwest::{Method, Response, StatusCode};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -17,7 +18,6 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 
 /// How long [`Remote::call`] repeats a request that no member serves.
 const PATIENCE: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// A member has not served a request.
 #[derive(Debug, thiserror::Error)]
@@ -140,25 +140,17 @@ impl Remote {
 
     /// The next piece of a response; `None` at its end.
     pub(super) async fn piece(&self, response: &mut Response) -> Result<Option<Bytes>, Unserved> {
-        let piece = timeout(IDLE_TIMEOUT, response.chunk()).await;
-        let piece = piece.map_err(|_| self.unserved(None, "it stopped sending".into()))?;
-        piece.map_err(|error| self.unserved(None, root_cause(&error)))
+        body::next_piece(response, IDLE_TIMEOUT).await.map_err(|error| self.unserved(None, error.to_string()))
     }
 
     pub(super) async fn body(&self, mut response: Response) -> Result<Bytes, Unserved> {
-        let mut body = BytesMut::new();
-        while let Some(piece) = self.piece(&mut response).await? {
-            if body.len() > BODY_BYTES_MAX {
-                return Err(self.unserved(None, "its response is too large".into()));
-            }
-            body.extend_from_slice(&piece);
-        }
-        Ok(body.freeze())
+        let body = body::read(&mut response, BODY_BYTES_MAX, IDLE_TIMEOUT).await;
+        body.map_err(|error| self.unserved(None, error.to_string()))
     }
 
     /// Repeats a request until a member serves or refuses it. It must not matter if several serve it.
     pub(crate) async fn call(&mut self, method: Method, query: &str, body: Bytes) -> Result<Bytes, Unserved> {
-        let (mut first_failure, mut attempts) = (None, 0);
+        let (mut first_failure, mut attempts, mut backoff) = (None, 0, Backoff::SHORT);
         loop {
             let served = match self.send(method.clone(), query, body.clone(), IDLE_TIMEOUT).await {
                 Ok(response) => self.body(response).await,
@@ -173,7 +165,7 @@ impl Remote {
                 served => return served,
             }
             self.next_member();
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(backoff.pause()).await;
         }
     }
 }

@@ -7,11 +7,12 @@ use super::endpoints::Endpoints;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
+use crate::net::body::{self, BodyError};
 use crate::net::bootstrap::Expected;
 use crate::net::resolver;
 use crate::net::target_member::{self, Addressee};
 use crate::tls::{ClientTls, log_warning};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use reqwest::Url;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -321,8 +322,16 @@ impl Transport {
         let body = match body {
             Ok(body) => body.unwrap_or_default(),
             // The watch can continue, because the headers contain the index.
-            Err(_) if request.long_poll && status.is_success() => Bytes::new(),
-            Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
+            Err(BodyError::Broken(_)) if request.long_poll && status.is_success() => Bytes::new(),
+            Err(BodyError::Broken(error)) => {
+                return Ok(Err(EndpointError::connection(endpoint, url, &error)));
+            }
+            Err(error) => {
+                return Err(Error::InvalidResponse {
+                    endpoint: endpoint.to_owned(),
+                    reason: error.to_string(),
+                });
+            }
         };
         if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body) {
             return Ok(Err(failure));
@@ -333,11 +342,7 @@ impl Transport {
         {
             return Ok(Err(failure));
         }
-        let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, unfinished };
-        if response.body.len() > MAX_BODY {
-            return Err(response.invalid(&"the response is too large"));
-        }
-        Ok(Ok(response))
+        Ok(Ok(HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, unfinished }))
     }
 
     /// Names the bootstrap that may serve a request to this endpoint. [`Endpoints::observe`] must see the response.
@@ -402,21 +407,15 @@ fn request_url(endpoint: &Url, request: &Request) -> Url {
     url
 }
 
-/// Reads the body, and stops when it exceeds [`MAX_BODY`]. Returns `None` if it does not begin in time.
+/// Reads the body. Returns `None` if it does not begin in time.
 pub(super) async fn read_body(
     response: &mut reqwest::Response,
     time: Option<Duration>,
-) -> Result<Option<Bytes>, reqwest::Error> {
-    let Ok(first) = tokio::time::timeout(time.unwrap_or(Duration::MAX), response.chunk()).await else {
-        return Ok(None);
-    };
-    let Some(first) = first? else { return Ok(Some(Bytes::new())) };
-    let mut body = BytesMut::from(first);
-    while let Some(chunk) = response.chunk().await? {
-        body.extend_from_slice(&chunk);
-        if body.len() > MAX_BODY {
-            break;
-        }
+) -> Result<Option<Bytes>, BodyError> {
+    match body::next_piece(response, time.unwrap_or(Duration::MAX)).await {
+        Err(BodyError::Silent) => Ok(None),
+        Ok(None) => Ok(Some(Bytes::new())),
+        Ok(Some(first)) => body::read_after(first, response, MAX_BODY, Duration::MAX).await.map(Some),
+        Err(error) => Err(error),
     }
-    Ok(Some(body.freeze()))
 }

@@ -10,6 +10,7 @@ use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
+use crate::net::backoff::Backoff;
 use crate::net::bootstrap::Anchor;
 use crate::net::watch_position::{bootstrapped_again, gone_back, implied_by_start};
 use crate::proto::v3::etcdserverpb as pb;
@@ -198,13 +199,11 @@ impl Source {
     }
 
     async fn start_again(&mut self) -> Result<(), Error> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         self.responses = loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff.pause()).await;
             match self.request.start(self.revision).await {
-                Err(error) if call::may_fail_over(&error) && !self.request.client.is_embedded() => {
-                    pause = PAUSE_MAX.min(pause * 2);
-                }
+                Err(error) if call::may_fail_over(&error) && !self.request.client.is_embedded() => {}
                 started => break started?,
             }
         };

@@ -1,6 +1,6 @@
 //! Asks the peer ports of other members, before this one has its transport.
 
-use crate::net::http;
+use crate::net::{body, http};
 use crate::server::config::HttpUrl;
 use crate::server::tls::TlsPorts;
 use crate::text::error_chain;
@@ -85,13 +85,8 @@ pub(crate) async fn read_json<T: DeserializeOwned>(response: reqwest::Response) 
     serde_json::from_slice(&read_body(response).await?).map_err(|error| error.to_string())
 }
 
+/// The timeout of the request also limits this.
 pub(crate) async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
-        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
-            return Err(format!("the response is longer than {RESPONSE_BYTES_MAX} bytes"));
-        }
-        body.extend_from_slice(&chunk);
-    }
-    Ok(body)
+    let body = body::read(&mut response, RESPONSE_BYTES_MAX, Duration::MAX).await;
+    body.map(Vec::from).map_err(|error| error.to_string())
 }

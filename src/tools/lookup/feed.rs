@@ -5,6 +5,7 @@
 use super::convention::Prefix;
 use crate::embed::v3::{Client, KeyValue, Keys};
 use crate::embed::{Error, Snapshot, View};
+use crate::net::backoff::Backoff;
 use crate::text::printable;
 use crate::tools::cli::failure::print_stderr;
 use crate::v2_client;
@@ -15,9 +16,6 @@ use tokio::time::{sleep, timeout};
 
 /// How long the first keys wait for a quorum to confirm them. An ordinary election takes less.
 const FIRST_CONFIRMATION: Duration = Duration::from_secs(3);
-
-/// Time between two attempts to create a view.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// How far the published keys can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +64,7 @@ pub(crate) async fn run(
             log(state);
         }
     };
+    let mut backoff = Backoff::OUTAGE;
     let mut view = loop {
         match Box::pin(open(client, keys.clone())).await {
             Ok(view) => break view,
@@ -74,7 +73,7 @@ pub(crate) async fn run(
             }
             Err(error) => return Err(format!("cannot read {prefix}: {error}")),
         }
-        sleep(RETRY).await;
+        sleep(backoff.pause()).await;
     };
     let mut without_quorum = Certainty::Unconfirmed;
     loop {
@@ -93,9 +92,10 @@ pub(crate) async fn run(
         // The user may have lost its right for a moment. The new view needs a quorum, because the keys of a
         // single member can be older than the published ones.
         publish(view.current(), without_quorum);
+        backoff = Backoff::OUTAGE;
         view = loop {
             report(format!("cannot read {prefix}: {error}; using the last known keys"));
-            sleep(RETRY).await;
+            sleep(backoff.pause()).await;
             match Box::pin(client.follow(keys.clone())).await {
                 Ok(view) => break view,
                 Err(next) => error = next,

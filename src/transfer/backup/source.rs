@@ -4,6 +4,7 @@ use super::MAGIC;
 use super::error::BackupError;
 use super::read::BackupReader;
 use crate::member::BackendError;
+use crate::net::body;
 use crate::proto::state::record::Body;
 use crate::storage::Owner;
 use crate::text::root_cause;
@@ -178,6 +179,5 @@ fn lacks_head(start: &[u8]) -> bool {
 }
 
 async fn next_chunk(response: &mut reqwest::Response) -> Result<Option<Bytes>, String> {
-    let chunk = tokio::time::timeout(IDLE_TIMEOUT, response.chunk()).await;
-    chunk.map_err(|_| "it stopped sending")?.map_err(|error| root_cause(&error))
+    body::next_piece(response, IDLE_TIMEOUT).await.map_err(|error| error.to_string())
 }

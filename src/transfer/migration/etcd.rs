@@ -1,5 +1,6 @@
 //! Sends requests to the members of the etcd.
 
+use crate::net::body::{self, BodyError};
 use crate::text::root_cause;
 use crate::tls::{self, TlsError, TlsFiles};
 use crate::transfer::deep_json;
@@ -31,7 +32,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum size of a listing, in bytes. etcd builds it in memory, so only a broken server sends more.
-const LISTING_BYTES_MAX: usize = u32::MAX as usize;
+pub(super) const LISTING_BYTES_MAX: usize = u32::MAX as usize;
 
 /// A key that does not exist. The response contains the index, and no data.
 const NO_SUCH_KEY: &str = "/_etcd/no-such-key";
@@ -295,8 +296,8 @@ impl Etcd {
     pub(super) async fn checks_rights(&self) -> Result<bool, EtcdError> {
         let response = self.get_path("/v2/auth/enable".to_owned()).await?;
         let is_missing = response.status() == StatusCode::NOT_FOUND;
-        let body = response.text().await.map_err(|error| EtcdError::Unreachable(root_cause(&error)))?;
-        Ok(!is_missing && !body.replace(' ', "").contains(r#""enabled":false"#))
+        let body = read_body(response, LISTING_BYTES_MAX).await?;
+        Ok(!is_missing && !String::from_utf8_lossy(&body).replace(' ', "").contains(r#""enabled":false"#))
     }
 
     /// Returns the index of the last change. Without a quorum, the member that answers may lag
@@ -348,18 +349,15 @@ pub(crate) fn index_of(response: &reqwest::Response) -> Result<u64, EtcdError> {
 
 /// Reads a body of at most `limit` bytes. Fails if the member stops sending.
 pub(crate) async fn read_body(mut response: reqwest::Response, limit: usize) -> Result<Vec<u8>, EtcdError> {
-    let mut body = Vec::new();
-    loop {
-        let chunk = timeout(RESPONSE_TIMEOUT, response.chunk()).await;
-        let chunk =
-            chunk.map_err(|_| EtcdError::Unreachable("a response stopped in the middle".to_owned()))?;
-        let Some(chunk) = chunk.map_err(|error| EtcdError::Unreachable(root_cause(&error)))? else {
-            return Ok(body);
-        };
-        if chunk.len() > limit - body.len() {
-            return Err(EtcdError::Invalid(format!("it has more than {limit} bytes")));
+    Ok(body::read(&mut response, limit, RESPONSE_TIMEOUT).await?.into())
+}
+
+impl From<BodyError> for EtcdError {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::TooLarge(_) => Self::Invalid(error.to_string()),
+            BodyError::Silent | BodyError::Broken(_) => Self::Unreachable(error.to_string()),
         }
-        body.extend_from_slice(&chunk);
     }
 }
 

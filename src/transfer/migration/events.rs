@@ -14,13 +14,12 @@
 //! Indexes without an event are refreshed TTLs and internal writes of etcd.
 
 use super::continuity::{LastEvent, is_lost};
-use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of};
+use super::etcd::{Etcd, EtcdError, LISTING_BYTES_MAX, RESPONSE_TIMEOUT, index_of};
 use super::queue::{Change, Sender};
-use crate::text::root_cause;
+use crate::net::body::{self, BodyError};
 use crate::v2_client::{ApiError, Response};
 use futures_util::StreamExt as _;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 /// Number of simultaneous requests while there are events to catch up with. Each returns one event, and etcd
 /// forgets an event after 1,000 others.
@@ -147,13 +146,11 @@ pub(super) async fn watch(etcd: &Etcd, index: u64, silence: Duration) -> Result<
     let registered = index_of(&response)?;
     let is_error = !response.status().is_success();
     let invalid = |body: &[u8]| EtcdError::Invalid(String::from_utf8_lossy(body).into_owned());
-    let broken = |error: reqwest::Error| EtcdError::Unreachable(root_cause(&error));
-    let Ok(first) = timeout(silence, response.chunk()).await else { return Ok(Answer::Silent(registered)) };
-    let first =
-        first.map_err(broken)?.ok_or_else(|| EtcdError::Unreachable("the member stops".to_owned()))?;
-    let rest = timeout(RESPONSE_TIMEOUT, response.bytes()).await;
-    let rest = rest.map_err(|_| EtcdError::Unreachable(format!("the event after {index} is incomplete")))?;
-    let body = [first, rest.map_err(broken)?].concat();
+    let first = match body::next_piece(&mut response, silence).await {
+        Err(BodyError::Silent) => return Ok(Answer::Silent(registered)),
+        first => first?.ok_or_else(|| EtcdError::Unreachable("the member stops".to_owned()))?,
+    };
+    let body = body::read_after(first, &mut response, LISTING_BYTES_MAX, RESPONSE_TIMEOUT).await?;
     if !is_error {
         let event = serde_json::from_slice(&body).map_err(|_| invalid(&body))?;
         return Ok(Answer::Event(registered, event));

@@ -1,11 +1,8 @@
 //! The events of a watch that outlasts outages.
 
+use crate::net::backoff::Backoff;
 use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_stderr};
 use crate::v2_client::{Client, Error, Response, WatchOptions, Watcher};
-use std::time::Duration;
-
-/// Time between two attempts to reach the cluster.
-const RETRY: Duration = Duration::from_millis(500);
 
 pub(super) struct Events {
     watcher: Watcher,
@@ -48,8 +45,9 @@ impl Events {
 
     /// Waits until the cluster has a quorum. Returns its index.
     async fn wait_for_cluster(&self) -> Result<u64, Failure> {
+        let mut backoff = Backoff::OUTAGE;
         loop {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(backoff.pause()).await;
             match self.watcher.current_index().await {
                 Ok(index) => return Ok(index),
                 Err(Error::Cluster(_) | Error::Timeout) => {}
