@@ -1,13 +1,11 @@
 //! Hides the secrets in discovery URLs and flags, so that they can be logged.
 
+use crate::text::{HIDDEN, mask_password};
 use std::ffi::OsStr;
 
 /// Number of characters of a token that are shown. They are enough to tell tokens apart, but not to
 /// use them.
 const SHOWN_CHARS: usize = 8;
-
-/// What is shown instead of a password.
-pub(super) const HIDDEN: &str = "xxxxx";
 
 /// Hides the secrets in the value of a flag. `flag` is its name without dashes.
 #[must_use]
@@ -57,22 +55,19 @@ pub fn redact(text: &str) -> String {
 }
 
 fn redact_url(text: &str) -> String {
-    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
-    // In an invalid URL, the password may contain any character.
-    let (credentials, address) = match rest.rsplit_once('@') {
-        Some((credentials, address)) => match credentials.split_once(':') {
-            Some((user, _password)) => (format!("{user}:{HIDDEN}@"), address),
-            None => (format!("{credentials}@"), address),
-        },
-        None => (String::new(), rest),
-    };
+    if !text.contains("://") {
+        return text.to_owned();
+    }
+    let masked = mask_password(text);
+    let start = masked.find("://").map_or(0, |at| at + "://".len());
+    let (front, address) = masked.split_at(masked.rfind('@').map_or(start, |at| start.max(at + 1)));
     let shown = match address.trim_end_matches('/').rsplit_once('/') {
         Some((before, token)) if token.chars().count() > SHOWN_CHARS => {
             format!("{before}/{}", shorten(token))
         }
         _ => address.to_owned(),
     };
-    format!("{scheme}://{credentials}{shown}")
+    format!("{front}{shown}")
 }
 
 #[cfg(test)]

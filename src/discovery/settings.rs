@@ -1,6 +1,7 @@
 //! Which discovery service a member uses, and how it reaches it.
 
-use super::redact::{HIDDEN, redact, shorten};
+use super::redact::{redact, shorten};
+use crate::text::HIDDEN;
 use crate::tls::TlsFiles;
 use std::fmt;
 use std::path::PathBuf;

@@ -261,7 +261,7 @@ impl ClientBuilder {
             settings = settings.tls_files(files.map_err(|error| Error::Invalid(error.to_string()))?);
         }
         let client = settings.build(endpoints).map_err(|error| Error::from_http(error, false))?;
-        let given = (!self.fixed_endpoints).then(|| client.endpoints());
+        let given = (!self.fixed_endpoints).then(|| client.endpoint_names());
         Ok(Client::remote(client, given))
     }
 }

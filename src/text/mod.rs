@@ -42,6 +42,28 @@ pub(crate) fn quoted(word: impl AsRef<Path>) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// What is shown instead of a password.
+pub(crate) const HIDDEN: &str = "xxxxx";
+
+/// Hides the password in an endpoint. It may be invalid, and may lack its scheme.
+pub(crate) fn mask_password(endpoint: &str) -> String {
+    let start = endpoint.find("://").map_or(0, |at| at + "://".len());
+    let (scheme, rest) = endpoint.split_at(start);
+    // In an invalid URL, the password may contain any character.
+    match rest.rsplit_once('@').and_then(|(login, address)| Some((login.split_once(':')?.0, address))) {
+        Some((user, address)) if !endpoint.starts_with("unix:") && !endpoint.starts_with("unixs:") => {
+            format!("{scheme}{user}:{HIDDEN}@{address}")
+        }
+        _ => endpoint.to_owned(),
+    }
+}
+
+/// Joins endpoints with commas, and hides their passwords.
+#[cfg(feature = "server")]
+pub(crate) fn mask_passwords(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    endpoints.into_iter().map(|endpoint| mask_password(endpoint.as_ref())).collect::<Vec<_>>().join(",")
+}
+
 /// Joins the messages of an error and its causes with colons.
 pub(crate) fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();

@@ -183,6 +183,15 @@ impl ConnectionArgs {
 
     /// Creates a client with other endpoints.
     pub(crate) fn client_of(&self, endpoints: &[String]) -> Result<Client, Error> {
+        self.build(endpoints, true)
+    }
+
+    /// Like [`Self::client_of`], but without `--user`.
+    pub(crate) fn guest_of(&self, endpoints: &[String]) -> Result<Client, Error> {
+        self.build(endpoints, false)
+    }
+
+    fn build(&self, endpoints: &[String], logs_in: bool) -> Result<Client, Error> {
         self.with_given(|given| {
             let identity = match (given.get(&CERT), given.get(&KEY)) {
                 (None, None) => None,
@@ -193,7 +202,7 @@ impl ConnectionArgs {
             let mut builder = Client::builder()
                 .warn(print_warning)
                 .tls_files(files.map_err(|error| Error::InvalidConfig(error.to_string()))?);
-            if let Some((name, password)) = given.user() {
+            if let Some((name, password)) = given.user().filter(|_| logs_in) {
                 builder = builder.credentials(
                     name,
                     password.unwrap_or_else(|| self.asked_password.get_or_init(password::ask_person).clone()),
@@ -207,9 +216,11 @@ impl ConnectionArgs {
     pub(super) fn shown(&self) -> String {
         let shown = self.flags.iter().filter(|(name, _)| **name != "password").map(|(name, value)| {
             let value = if USER.spellings.contains(name) {
-                value.split(':').next().unwrap_or_default()
+                value.split(':').next().unwrap_or_default().to_owned()
+            } else if ENDPOINTS.spellings.contains(name) {
+                crate::text::mask_passwords(value.split(','))
             } else {
-                value
+                value.clone()
             };
             [" --", name, " ", &crate::text::quoted(value)].concat()
         });

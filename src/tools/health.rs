@@ -18,7 +18,7 @@ pub(super) struct Args {
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
         let (client, mut failures) = (self.connection.client()?, Vec::new());
-        for url in client.endpoints() {
+        for url in client.endpoint_names() {
             match client.health(&url).await {
                 Ok(true) => return Ok(print(&format!("{url} is healthy\n"))?),
                 Ok(false) => return Err(format!("{url} is not healthy; `quorate status` says why").into()),

@@ -60,11 +60,11 @@ impl Remote {
         rights: &'static str,
     ) -> Result<Self, Failure> {
         let client = connection.client()?;
-        Ok(Self { endpoint: client.endpoints().swap_remove(0), client, path, rights })
+        Ok(Self { endpoint: client.endpoint_names().swap_remove(0), client, path, rights })
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.client.endpoints()
+        self.client.endpoint_names()
     }
 
     /// The same settings for another address, which may lead to any cluster.

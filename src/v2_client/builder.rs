@@ -2,8 +2,9 @@
 
 use super::error::Error;
 use super::http::TracedRequest;
-use super::transport::{Settings, Transport, endpoint_name, parse_endpoint};
+use super::transport::{Settings, Transport, endpoint_name, parse_endpoint, with_login};
 use crate::tls::ClientFiles;
+use reqwest::Url;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +33,21 @@ impl Client {
     /// The endpoints, in order.
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
+        let (urls, logins) = (self.transport.endpoints.urls(), &self.transport.settings.logins);
+        let as_given = |url: &Url| {
+            endpoint_name(logins.iter().find(|login| with_login(login, None) == *url).unwrap_or(url))
+        };
+        urls.iter().map(as_given).collect()
+    }
+
+    /// The endpoints without their users and passwords. Requests to them still log in.
+    pub(crate) fn endpoint_names(&self) -> Vec<String> {
         self.transport.endpoints.urls().iter().map(endpoint_name).collect()
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A URL may contain a password.
         let origins: Vec<_> =
             self.transport.endpoints.urls().iter().map(|url| url.origin().ascii_serialization()).collect();
         f.debug_tuple("Client").field(&origins).finish()
@@ -144,13 +153,15 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`], or [`Error::NoEndpoints`] if there is none.
-    pub fn build<S: AsRef<str>>(self, endpoints: impl IntoIterator<Item = S>) -> Result<Client, Error> {
+    pub fn build<S: AsRef<str>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Result<Client, Error> {
         let endpoints =
             endpoints.into_iter().map(|text| parse_endpoint(text.as_ref())).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let transport = Transport::new(endpoints, self.settings)?;
+        let names: Vec<Url> = endpoints.iter().map(|url| with_login(url, None)).collect();
+        self.settings.logins = endpoints.into_iter().filter(|url| !names.contains(url)).collect();
+        let transport = Transport::new(names, self.settings)?;
         Ok(Client { transport: Arc::new(transport) })
     }
 }

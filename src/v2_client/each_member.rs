@@ -20,13 +20,19 @@ impl Client {
     /// Returns a client that takes only this way, and accepts no answer of another member.
     pub(crate) fn on_way(&self, way: &Way) -> Result<Self, Error> {
         let endpoints = self.transport.endpoints.only(parse_endpoint(&way.url)?);
-        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, Some(way.addressee))) })
+        Ok(Self { transport: Arc::new(self.transport.with_endpoints(endpoints, Some(way.addressee))) })
+    }
+
+    /// Returns a client with the same settings, and with the list of another client.
+    #[cfg(feature = "v3")]
+    pub(crate) fn with_endpoints(&self, endpoints: Arc<Endpoints>) -> Self {
+        Self { transport: Arc::new(self.transport.with_endpoints(endpoints, None)) }
     }
 
     /// Returns a client for only this URL. It accepts any cluster there, so that its caller can compare them.
     pub(crate) fn at(&self, url: &str) -> Result<Self, Error> {
         let endpoints = Endpoints::new(vec![parse_endpoint(url)?], self.transport.settings.warn);
-        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, None)) })
+        Ok(Self { transport: Arc::new(self.transport.with_endpoints(endpoints, None)) })
     }
 }
 

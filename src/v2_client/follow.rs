@@ -28,7 +28,7 @@ impl Client {
     pub async fn sync_and_keep(&self, kept: &[String]) -> Result<(), Error> {
         let (responded, announced) = self.announced_urls().await?;
         let responded = parse_endpoint(&responded)?;
-        let kept = kept.iter().map(|url| parse_endpoint(url)).collect::<Result<Vec<_>, _>>()?;
+        let kept = kept.iter().map(|url| self.transport.listed_url(url)).collect::<Result<Vec<_>, _>>()?;
         self.transport.endpoints.learn(kept, responded, announced);
         Ok(())
     }

@@ -42,6 +42,8 @@ pub(super) struct Settings {
     pub(super) tls: ClientTls,
     /// User and password.
     pub(super) credentials: Option<(String, String)>,
+    /// The given URLs that contain a user. All other places have them without it, so that no message shows a password.
+    pub(super) logins: Vec<Url>,
     pub(super) trace: Option<Trace>,
     pub(super) keys_prefix: Option<String>,
     /// The member that must answer each request.
@@ -56,6 +58,7 @@ impl Default for Settings {
             total_timeout: Some(Duration::from_secs(15)),
             tls: ClientTls::default(),
             credentials: None,
+            logins: Vec::new(),
             trace: None,
             keys_prefix: None,
             addressee: None,
@@ -86,9 +89,9 @@ impl Transport {
         })
     }
 
-    /// The same settings and connections, for a single member.
+    /// The same settings and connections, for other endpoints.
     #[cfg(feature = "server")]
-    pub(super) fn of_member(&self, endpoints: Arc<Endpoints>, addressee: Option<Addressee>) -> Self {
+    pub(super) fn with_endpoints(&self, endpoints: Arc<Endpoints>, addressee: Option<Addressee>) -> Self {
         Self {
             endpoints,
             plain: self.plain.clone(),
@@ -96,6 +99,12 @@ impl Transport {
             settings: Settings { addressee, ..self.settings.clone() },
             was_dropped: AtomicBool::new(false),
         }
+    }
+
+    /// Parses an endpoint, and removes its user if the client has that already.
+    pub(super) fn listed_url(&self, endpoint: &str) -> Result<Url, Error> {
+        let url = parse_endpoint(endpoint)?;
+        Ok(if self.settings.logins.contains(&url) { with_login(&url, None) } else { url })
     }
 
     /// Returns the path of a key's URL.
@@ -362,10 +371,20 @@ impl Transport {
         method: reqwest::Method,
         url: &Url,
     ) -> Result<reqwest::RequestBuilder, Error> {
-        let builder = self.client_for(url)?.request(method, url.clone());
-        Ok(match &self.settings.credentials {
-            Some((user, password)) => builder.basic_auth(user, Some(password)),
-            None => builder,
+        let Settings { credentials, logins, .. } = &self.settings;
+        let client = self.client_for(url)?;
+        // The user in one URL also applies to the other members, but never leaves TLS.
+        let is_usable =
+            |login: &&Url| credentials.is_none() && (login.scheme() == "http" || url.scheme() == "https");
+        let login =
+            logins.iter().find(|login| login.origin() == url.origin()).or(logins.iter().find(is_usable));
+        Ok(match (login, credentials) {
+            // reqwest moves the user and the password from a URL to a header.
+            (Some(login), _) => client.request(method, with_login(url, Some(login))),
+            (None, Some((user, password))) => {
+                client.request(method, url.clone()).basic_auth(user, Some(password))
+            }
+            (None, None) => client.request(method, url.clone()),
         })
     }
 
@@ -381,7 +400,8 @@ impl Transport {
 
 /// Parses an endpoint. The default scheme is http.
 pub(super) fn parse_endpoint(text: &str) -> Result<Url, Error> {
-    let invalid = |reason: String| Error::InvalidEndpoint { endpoint: text.to_owned(), reason };
+    let invalid =
+        |reason: String| Error::InvalidEndpoint { endpoint: crate::text::mask_password(text), reason };
     let mut url = crate::text::user_input::endpoint(text, false).map_err(invalid)?;
     if !matches!(url.scheme(), "http" | "https") {
         return Err(invalid(format!("unsupported protocol scheme {:?}", url.scheme())));
@@ -392,6 +412,15 @@ pub(super) fn parse_endpoint(text: &str) -> Result<Url, Error> {
     url.set_query(None);
     url.set_fragment(None);
     Ok(url)
+}
+
+/// Returns `url` with the user and the password of `login`, or without any.
+pub(super) fn with_login(url: &Url, login: Option<&Url>) -> Url {
+    let mut url = url.clone();
+    // These only fail for a URL without a host.
+    _ = url.set_username(login.map_or("", Url::username));
+    _ = url.set_password(login.and_then(Url::password));
+    url
 }
 
 /// The endpoint's URL without a trailing slash.

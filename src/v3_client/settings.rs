@@ -54,7 +54,7 @@ impl Default for Timeouts {
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {
-    /// As the user has written it.
+    /// As the user has written it, but without a password.
     pub(crate) name: String,
     pub(crate) url: Url,
 }

@@ -83,13 +83,23 @@ impl Cluster {
         self.client.members.has_several_endpoints()
     }
 
-    /// Whether the v2 API shows a TTL for this key. Returns `false` after an error.
-    pub(super) async fn has_v2_ttl(&self, key: &str) -> bool {
-        let mut builder = v2_client::Client::builder().tls(self.settings.tls.clone());
+    /// Returns a client of the v2 API for the endpoints of the user, with the same settings.
+    pub(super) fn v2(&self) -> std::result::Result<v2_client::Client, v2_client::Error> {
+        let timeout = self.settings.command_timeout.unwrap_or(COMMAND_TIMEOUT);
+        let mut builder = v2_client::Client::builder()
+            .tls(self.settings.tls.clone())
+            .timeout(timeout)
+            .total_timeout(timeout);
         if let Credentials::Password { name, password } = &self.settings.login {
             builder = builder.credentials(name, password);
         }
-        let Ok(v2) = builder.build(self.client.members.endpoints.urls().iter()) else { return false };
+        builder.build(self.endpoints.iter().map(|endpoint| &endpoint.url))
+    }
+
+    /// Whether the v2 API shows a TTL for this key. Returns `false` after an error.
+    pub(super) async fn has_v2_ttl(&self, key: &str) -> bool {
+        let Ok(v2) = self.v2() else { return false };
+        let v2 = v2.with_endpoints(Arc::clone(&self.client.members.endpoints));
         v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
     }
 

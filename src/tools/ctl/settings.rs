@@ -106,11 +106,9 @@ impl Settings {
     }
 
     pub(super) fn endpoint(&self, name: &str) -> Result<Endpoint> {
-        let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {name:?}: {reason}"));
-        Ok(Endpoint {
-            name: name.to_owned(),
-            url: user_input::endpoint(name, self.prefers_tls).map_err(invalid)?,
-        })
+        let shown = crate::text::mask_password(name);
+        let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {shown:?}: {reason}"));
+        Ok(Endpoint { url: user_input::endpoint(name, self.prefers_tls).map_err(invalid)?, name: shown })
     }
 }
 

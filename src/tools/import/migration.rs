@@ -318,7 +318,7 @@ impl<'a> Cluster<'a> {
         match status {
             200 => Ok(body),
             404 => {
-                let urls = self.client.endpoints().join(",");
+                let urls = self.client.endpoint_names().join(",");
                 Err(Failure::Refused(format!("{urls} is not a Quorate cluster")))
             }
             500.. => Err(Failure::NoAnswer(message(&body))),

@@ -3,13 +3,17 @@
 mod migration;
 mod to_etcd;
 
+use crate::text::mask_passwords;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::tool::{Failure, Tool, print, print_summary};
 use crate::transfer::import::{DirArgs, import_dir};
-use crate::v2_client::Client;
+use crate::v2_client::GetOptions;
 use clap::{ArgGroup, Parser};
 use migration::{Cluster, abort, cut_over, start};
 use to_etcd::copy_to_etcd;
+
+/// Error code of the v2 API: the user is unknown, or lacks the permission.
+const UNAUTHORIZED: u16 = 110;
 
 /// The arguments after `quorate import`.
 #[derive(Debug, Parser)]
@@ -55,7 +59,7 @@ pub(crate) struct Args {
     abort: bool,
     #[command(flatten, next_help_heading = "Stopped etcd")]
     dir: Option<DirArgs>,
-    #[command(flatten, next_help_heading = "Access to the Quorate cluster")]
+    #[command(flatten, next_help_heading = "Access to the clusters")]
     security: ConnectionArgs,
 }
 
@@ -82,10 +86,16 @@ async fn execute(args: &Args) -> Result<String, Failure> {
     }
     let source = args.security.client_of(&args.from)?;
     if !Cluster::new(&args.from, &args.security)?.is_quorate().await? {
-        let (from, to) = (args.from.join(","), args.to.join(","));
+        let (from, to) = (mask_passwords(&args.from), mask_passwords(&args.to));
         return Err(format!("neither {from} nor {to} is a Quorate cluster").into());
     }
-    Ok(copy_to_etcd(&source, &Client::new(&args.to)?).await?)
+    // The etcd need not know the user of the Quorate cluster.
+    let mut etcd = args.security.client_of(&args.to)?;
+    if etcd.get("/", &GetOptions::default()).await.is_err_and(|error| error.api_code() == Some(UNAUTHORIZED))
+    {
+        etcd = args.security.guest_of(&args.to)?;
+    }
+    Ok(copy_to_etcd(&source, &etcd).await?)
 }
 
 #[cfg(test)]

@@ -169,7 +169,7 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
     let client = client(globals, env).await?;
     let debug = globals.bool("debug");
     if !globals.bool("no-sync") {
-        let (given, kept) = (client.endpoints().join(","), kept_endpoints(&client));
+        let (given, kept) = (client.endpoint_names().join(","), kept_endpoints(&client));
         if debug {
             print_stderr(format_args!("start to sync cluster using endpoints({given})"));
         }
@@ -189,7 +189,7 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
         // The members may have announced other names.
         await_lookup(globals, &client).await;
         if debug {
-            print_stderr(format_args!("got endpoints({}) after sync", client.endpoints().join(",")));
+            print_stderr(format_args!("got endpoints({}) after sync", client.endpoint_names().join(",")));
         }
         let client = client.clone();
         tokio::spawn(async move {
@@ -205,7 +205,7 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
 
 /// Fails if a certificate is wrong at every member. A command that repeats its requests would wait in vain.
 pub(super) async fn check_certificates(client: &Client) -> Result<(), Failure> {
-    let endpoints = client.endpoints();
+    let endpoints = client.endpoint_names();
     if !endpoints.iter().all(|url| url.starts_with("https://")) {
         return Ok(());
     }
@@ -232,13 +232,13 @@ pub(super) fn follow_members(globals: &Parsed, client: &Client) {
 /// members have announced. The default endpoints may belong to two clusters, so it keeps only the one that
 /// responds.
 fn kept_endpoints(client: &Client) -> Vec<String> {
-    let given = client.endpoints();
+    let given = client.endpoint_names();
     if [DEFAULT_ENDPOINTS, EDITION_ENDPOINTS].contains(&&*given.join(",")) { Vec::new() } else { given }
 }
 
 /// Prints the endpoints that the command will use, for `--debug`.
 pub(super) fn print_endpoints(client: &Client) {
-    print_stderr(format_args!("Cluster-Endpoints: {}", client.endpoints().join(", ")));
+    print_stderr(format_args!("Cluster-Endpoints: {}", client.endpoint_names().join(", ")));
 }
 
 fn print_curl(request: &TracedRequest<'_>) {

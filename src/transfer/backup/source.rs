@@ -38,7 +38,7 @@ impl<'a> Source<'a> {
     pub(crate) fn of(client: &'a Client, warn: fn(&str)) -> Self {
         Self {
             client,
-            endpoints: client.endpoints(),
+            endpoints: client.endpoint_names(),
             local: false,
             cluster_id: None,
             audience: Audience::Operator,

@@ -3,7 +3,6 @@
 use crate::tools::cli::upgrade::{describe, describe_finished};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, FAILED, Result};
-use crate::tools::ctl::settings::COMMAND_TIMEOUT;
 use crate::v2_client::Client;
 use crate::v3_client::Credentials;
 
@@ -36,19 +35,8 @@ fn failed(error: impl std::fmt::Display) -> Error {
 
 async fn client(context: &Context<'_>) -> Result<Client> {
     let cluster = context.cluster().await?;
-    let read = |flag| context.line.flags.text(flag).map(std::fs::read).transpose().map_err(failed);
-    let timeout = cluster.settings.command_timeout.unwrap_or(COMMAND_TIMEOUT);
-    let mut builder = Client::builder().timeout(timeout).total_timeout(timeout);
-    if let Some(authorities) = read("cacert")? {
-        builder = builder.ca_pem(authorities);
+    if matches!(cluster.settings.login, Credentials::Token(_)) {
+        return Err(Error::bad_args("this command needs --user instead of a token"));
     }
-    if let (Some(certificate), Some(key)) = (read("cert")?, read("key")?) {
-        builder = builder.identity_pem(certificate, key);
-    }
-    match &cluster.settings.login {
-        Credentials::None => {}
-        Credentials::Password { name, password } => builder = builder.credentials(name, password),
-        Credentials::Token(_) => return Err(Error::bad_args("this command needs --user instead of a token")),
-    }
-    builder.build(cluster.endpoints.iter().map(|endpoint| endpoint.url.as_str())).map_err(failed)
+    cluster.v2().map_err(failed)
 }

@@ -72,7 +72,7 @@ async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, 
     }
     // The member that was asked for the list may know nothing of the other endpoints.
     let is_listed = |url: &String| members.iter().any(|(member, _)| member.client_urls.contains(url));
-    let unlisted = client.endpoints().into_iter().filter(|url| !is_listed(url));
+    let unlisted = client.endpoint_names().into_iter().filter(|url| !is_listed(url));
     answering.extend(unlisted.map(|url| Asked { client: client.clone(), label: url.clone(), url }));
     if is_split(&answering).await? || has_other_cluster {
         writeln!(
