@@ -42,7 +42,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("v2_client", &["tls"]),
-    ("v3_client", &["v2_client", "proto", "tls"]),
+    ("v3_client", &["v2_client", "proto", "store", "tls"]),
     (
         "tools",
         &[

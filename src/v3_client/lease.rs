@@ -24,6 +24,9 @@ pub(crate) trait Caller {
         request: &impl Message,
     ) -> Result<R, Self::Error>;
 
+    /// Whether the v2 API shows this key with a TTL. An error means no, because the cluster may have no v2 API.
+    async fn has_v2_ttl(&self, key: &str) -> bool;
+
     /// Whether the user lacks the right to the request.
     fn is_denied(error: &Self::Error) -> bool;
 
@@ -93,25 +96,44 @@ impl Lease {
         Ok(Some(renewed))
     }
 
+    /// Repeats a renewal until a member answers, also after the TTL: a lease outlasts an outage of its cluster. Returns
+    /// `None` if the lease has ended.
+    ///
+    /// The attempts get denser towards `margin` before the lease may end. `on_failure` can give up after each of them.
+    pub(crate) async fn renew_until_answered<C: Caller>(
+        &mut self,
+        caller: &C,
+        margin: Duration,
+        mut on_failure: impl FnMut(C::Error) -> Result<(), C::Error>,
+    ) -> Result<Option<pb::LeaseKeepAliveResponse>, C::Error> {
+        let (deadline, mut backoff) = (self.valid_until() - margin, Backoff::SHORT);
+        loop {
+            match Box::pin(self.renew(caller)).await {
+                Err(error) if C::may_retry(&error) => on_failure(error)?,
+                answer => return answer,
+            }
+            sleep_until(backoff.next_attempt(deadline.to_instant())).await;
+        }
+    }
+
     /// Repeats a renewal until `margin` before the lease may end.
     pub(crate) async fn renew_in_time<C: Caller>(
         &mut self,
         caller: &C,
         margin: Duration,
     ) -> Result<pb::LeaseKeepAliveResponse, Lost<C::Error>> {
-        let deadline = self.valid_until() - margin;
-        let (mut lost, mut backoff) = (Lost::Late, Backoff::SHORT);
-        while !deadline.has_passed() {
-            match deadline.limit(Box::pin(self.renew(caller))).await {
-                Some(Ok(renewed)) => return renewed.ok_or(Lost::Ended),
-                Some(Err(error)) if C::may_retry(&error) => lost = Lost::Failed(error),
-                Some(Err(error)) => return Err(Lost::Failed(error)),
-                None => break,
-            }
-            let deadline = deadline.to_instant();
-            sleep_until(deadline.min(backoff.next_attempt(deadline))).await;
+        let (deadline, mut lost) = (self.valid_until() - margin, Lost::Late);
+        if deadline.has_passed() {
+            return Err(lost);
         }
-        Err(lost)
+        let renewal = self.renew_until_answered(caller, margin, |error| {
+            lost = Lost::Failed(error);
+            Ok(())
+        });
+        match deadline.limit(renewal).await {
+            Some(answer) => answer.map_err(Lost::Failed)?.ok_or(Lost::Ended),
+            None => Err(lost),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ mod link;
 mod members;
 mod session;
 mod settings;
+mod v2_leader;
 
 pub(crate) use call::{Call, Kind, Messages, Responses, decode};
 pub(crate) use client::{Client, Failures};
@@ -20,3 +21,4 @@ pub(crate) use link::Connection;
 pub(crate) use link::{Failure, origin, uses_tls};
 pub(crate) use session::{Credentials, needs_login};
 pub(crate) use settings::{Endpoint, PAUSE, RetryPolicy, Settings, Timeouts};
+pub(crate) use v2_leader::NamedKey;

@@ -89,20 +89,6 @@ impl Client {
         }
     }
 
-    /// Whether the v2 API shows this key with a TTL. The v3 API does not show the TTLs of v2.
-    ///
-    /// An error means no, because the cluster may have no v2 API.
-    pub(super) async fn has_v2_ttl(&self, key: &[u8]) -> bool {
-        let Ok(key) = str::from_utf8(key) else { return false };
-        let found = match &self.0 {
-            Transport::Member(embedded) => {
-                local::read(&embedded.member.handle, key, false, Depth::Node).await
-            }
-            Transport::Grpc(_, v2) => crate::embed::remote::read(v2, key, false, Depth::Node).await,
-        };
-        matches!(found, Ok(Lookup::Found(read)) if read.node.ttl.is_some())
-    }
-
     /// Counts the connections so far. While the number stays the same, all new calls use the same one.
     pub(super) fn connections(&self) -> u64 {
         match &self.0 {
@@ -185,6 +171,16 @@ impl Caller for Client {
         let call = Call::new(path, kind, request);
         let (response, _) = self.start(&call).await?;
         decode(response).map_err(|status| call::failed(&call, &status))
+    }
+
+    async fn has_v2_ttl(&self, key: &str) -> bool {
+        let found = match &self.0 {
+            Transport::Member(embedded) => {
+                local::read(&embedded.member.handle, key, false, Depth::Node).await
+            }
+            Transport::Grpc(_, v2) => crate::embed::remote::read(v2, key, false, Depth::Node).await,
+        };
+        matches!(found, Ok(Lookup::Found(read)) if read.node.ttl.is_some())
     }
 
     fn is_denied(error: &Error) -> bool {

@@ -1,5 +1,6 @@
 //! Locks and elections: a key in a `queue`, and the lease that keeps it.
 
+use super::call::LEASE;
 use super::client::Client;
 use super::queue::{IfTaken, Queue, QueueKey};
 use super::txn::Compare;
@@ -10,12 +11,13 @@ use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
 use crate::net::backoff::Backoff;
 use crate::system::boot_time::BootTime;
+use crate::v3_client;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 /// How long [`Client::try_lock`] waits for the cluster. An election takes much less.
 const TRY_TIME: Duration = Duration::from_secs(15);
@@ -271,19 +273,12 @@ async fn renew(
     granted: BootTime,
     valid_until: &watch::Sender<Option<BootTime>>,
 ) -> Result<Infallible, Error> {
-    let (mut renewed, mut backoff) = (granted, Backoff::SHORT);
+    let mut renewed = v3_client::Lease::new(lease.id.0, lease.ttl, granted);
     loop {
-        (renewed + lease.ttl / 3).reached().await;
-        let sent = BootTime::now();
-        match client.renew(lease.id).await {
-            Ok(ttl) => {
-                valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
-                (renewed, backoff) = (sent, Backoff::SHORT);
-            }
-            Err(error) if error.is_transient() => {
-                sleep_until(backoff.next_attempt((renewed + lease.ttl * 2 / 3).to_instant())).await;
-            }
-            Err(error) => return Err(error),
-        }
+        (renewed.valid_until() - renewed.ttl * 2 / 3).reached().await;
+        // The owner stops its work a third of the TTL before the end, but a waiting candidate keeps its place.
+        let answer = renewed.renew_until_answered(client, lease.ttl / 3, |_| Ok(())).await?;
+        answer.ok_or_else(|| Error::NotFound(LEASE.to_owned()))?;
+        valid_until.send_replace(Some(renewed.valid_until()));
     }
 }

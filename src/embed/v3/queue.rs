@@ -14,7 +14,7 @@ use super::txn::{Compare, Is};
 use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
 use crate::embed::error::Error;
 use crate::net::backoff::Backoff;
-use crate::store::is_clean_path;
+use crate::v3_client::NamedKey;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -126,26 +126,18 @@ impl Queue {
     /// true, or `None` if the name is no path of v2, or the user may not read it.
     async fn wait_for_v2_leader(&self, if_taken: IfTaken) -> Result<Option<Compare>, Error> {
         let name = &self.prefix[..self.prefix.len() - 1];
-        if !is_clean_path(name) {
-            return Ok(None);
-        }
-        // The `mod_revision` of the leader's key. Renewals do not change it.
         let mut leader = None;
         loop {
-            let seen = match insist(|| self.client.range(name)).await {
-                Err(Error::PermissionDenied(_)) => return Ok(None),
-                seen => seen?,
+            let (key, revision) = match insist(|| NamedKey::read(&self.client, name, leader)).await? {
+                NamedKey::Unknown => return Ok(None),
+                NamedKey::NoLeader(created) => {
+                    return Ok(Some(Compare::create_revision(name, Is::Equal(created))));
+                }
+                NamedKey::Leader(key, revision) => (key, revision),
             };
-            let Some(kv) = seen.kvs.first() else { return Ok(Some(Compare::absent(name))) };
-            // Programs also name a lock after the key that it protects.
-            let is_leader =
-                leader == Some(kv.mod_revision) || (kv.lease.is_none() && self.client.has_v2_ttl(name).await);
-            if !is_leader {
-                return Ok(Some(Compare::create_revision(name, Is::Equal(kv.create_revision))));
-            }
-            leader = Some(kv.mod_revision);
+            leader = Some(key.mod_revision);
             if_taken.may_wait()?;
-            self.wait_for_change(name, seen.revision).await;
+            self.wait_for_change(name, revision).await;
         }
     }
 

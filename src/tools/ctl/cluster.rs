@@ -96,13 +96,6 @@ impl Cluster {
         builder.build(self.endpoints.iter().map(|endpoint| &endpoint.url))
     }
 
-    /// Whether the v2 API shows a TTL for this key. Returns `false` after an error.
-    pub(super) async fn has_v2_ttl(&self, key: &str) -> bool {
-        let Ok(v2) = self.v2() else { return false };
-        let v2 = v2.with_endpoints(Arc::clone(&self.client.members.endpoints));
-        v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
-    }
-
     /// Returns a client of the v2 API that uses the same members. That API accepts no token.
     pub(super) fn v2_client(&self, limit: Duration) -> Option<v2_client::Client> {
         let builder = v2_client::Client::builder()
@@ -225,6 +218,12 @@ impl Caller for Limited<'_> {
         request: &impl Message,
     ) -> Result<R> {
         self.cluster.call_within(Call::new(path, kind, request), Some(self.limit)).await?.decode()
+    }
+
+    async fn has_v2_ttl(&self, key: &str) -> bool {
+        let Ok(v2) = self.cluster.v2() else { return false };
+        let v2 = v2.with_endpoints(Arc::clone(&self.cluster.client.members.endpoints));
+        v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
     }
 
     fn is_denied(error: &Error) -> bool {

@@ -11,14 +11,13 @@ use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::mvccpb::KeyValue;
 use crate::proto::v3::{etcdserverpb as pb, v3electionpb};
-use crate::store::is_clean_path;
 use crate::tools::cli::job::options::AT_LEAST_MARKER;
 use crate::tools::cli::job::{Waiting, holder_name};
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::commands::watch;
 use crate::tools::ctl::error::{Error, FAILED, Result};
 use crate::tools::ctl::methods::{CAMPAIGN, Method, RANGE, TXN};
-use crate::v3_client::{Call, Kind, PAUSE};
+use crate::v3_client::{Call, Kind, NamedKey, PAUSE};
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -132,12 +131,12 @@ impl Queue<'_> {
         })
     }
 
-    /// The leader of `v2 elect` has the lock's name as its key, with a TTL that only v2 shows.
     async fn v2_leader(&self) -> Option<KeyValue> {
-        let name = str::from_utf8(&self.name).ok().filter(|_| is_clean_path(&self.name))?;
-        let request = pb::RangeRequest { key: self.name.clone(), ..Default::default() };
-        let pair = self.read(request).await.ok()?.kvs.pop()?;
-        (pair.lease == 0 && self.cluster.has_v2_ttl(name).await).then_some(pair)
+        let calls = self.cluster.limited(self.cluster.limit(RANGE).unwrap_or(Duration::MAX));
+        match NamedKey::read(&calls, &self.name, None).await.ok()? {
+            NamedKey::Leader(pair, _) => Some(pair),
+            NamedKey::Unknown | NamedKey::NoLeader(_) => None,
+        }
     }
 
     async fn read(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse> {
