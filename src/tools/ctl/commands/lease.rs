@@ -2,6 +2,7 @@
 
 use crate::proto::v3::etcdserverpb as pb;
 use crate::system::boot_time::BootTime;
+use crate::tools::cli::failure::print_warning;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::{Cluster, Limited};
 use crate::tools::ctl::command::{Command, Context, MANY};
@@ -37,17 +38,35 @@ pub(super) fn renewal_calls(cluster: &Cluster, ttl: Duration) -> Limited<'_> {
     cluster.limited(if cluster.has_several_endpoints() { ttl / 4 } else { ttl })
 }
 
-/// Waits until a renewal is due, and tries it until the lease may end. Returns `None` if the lease is lost.
-pub(super) async fn renew_when_due(lease: &mut Lease, cluster: &Cluster) -> Option<Reply> {
+/// Waits until a renewal is due, and tries it until the lease may end. Returns whether it has succeeded.
+pub(super) async fn renew_when_due(lease: &mut Lease, cluster: &Cluster) -> bool {
     sleep_until(lease.next_renewal()).await;
-    match lease.renew_in_time(&renewal_calls(cluster, lease.ttl), Duration::ZERO).await {
-        Ok(response) => Some(Reply::new(LEASE_KEEP_ALIVE, &response)),
-        Err(Lost::Ended) => None,
-        Err(Lost::Failed(_) | Lost::Late) => {
-            cluster.give_up();
-            None
-        }
+    let renewed = lease.renew_in_time(&renewal_calls(cluster, lease.ttl), Duration::ZERO).await;
+    if matches!(renewed, Err(Lost::Failed(_) | Lost::Late)) {
+        cluster.give_up();
     }
+    renewed.is_ok()
+}
+
+/// Waits until a renewal is due, and tries it until a member answers. Returns `None` if the lease has ended.
+async fn renew_through_outages(lease: &mut Lease, cluster: &Cluster) -> Result<Option<Reply>> {
+    sleep_until(lease.next_renewal()).await;
+    let (calls, valid_until, mut has_warned) =
+        (renewal_calls(cluster, lease.ttl), lease.valid_until(), false);
+    let on_failure = |error: Error| {
+        if error.is("permission denied") || error.is("authentication failed, invalid user ID or password") {
+            return Err(error.with_code(BAD_CONNECTION));
+        }
+        if valid_until.has_passed() && !std::mem::replace(&mut has_warned, true) {
+            print_warning(&format!(
+                "no member has renewed the lease within its TTL ({}); still trying",
+                error.text
+            ));
+        }
+        Ok(())
+    };
+    let renewed = lease.renew_until_answered(&calls, Duration::ZERO, on_failure).await?;
+    Ok(renewed.map(|response| Reply::new(LEASE_KEEP_ALIVE, &response)))
 }
 
 fn id(context: &Context<'_>) -> Result<i64> {
@@ -169,7 +188,7 @@ async fn keep_alive(context: &Context<'_>) -> Result {
         if is_once {
             return Ok(());
         }
-        renewed = renew_when_due(&mut lease, &cluster).await;
+        renewed = renew_through_outages(&mut lease, &cluster).await?;
     }
     if is_once {
         return Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found"));

@@ -112,8 +112,7 @@ impl Candidate<'_> {
     async fn hold(&self, session: &mut Session<'_>, job: Option<&Job>) -> Result<Outcome> {
         let mut signals = Signals::for_lock(job.is_some())?;
         let acquire = Box::pin(self.acquire(session.lease.id));
-        let renewals =
-            async { while lease::renew_when_due(&mut session.lease, self.cluster).await.is_some() {} };
+        let renewals = async { while lease::renew_when_due(&mut session.lease, self.cluster).await {} };
         let mut found = tokio::select! {
             biased;
             _ = signals.recv() => return Err(Error::new(FAILED, "context canceled")),
