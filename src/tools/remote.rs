@@ -67,11 +67,9 @@ impl Remote {
         self.client.endpoint_names()
     }
 
-    /// The same settings for another address, which may lead to any cluster.
+    /// The same client for another member.
     pub(super) fn only(&self, endpoint: &str) -> Self {
-        // A request reports an invalid URL.
-        let client = self.client.at(endpoint).unwrap_or_else(|_| self.client.clone());
-        Self { client, endpoint: endpoint.to_owned(), ..*self }
+        Self { endpoint: endpoint.to_owned(), ..self.clone() }
     }
 
     pub(super) fn members(&self) -> usize {

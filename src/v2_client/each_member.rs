@@ -1,7 +1,6 @@
 //! Clients that ask a single member, also if that serves only its own machine.
 
 use super::builder::Client;
-use super::endpoints::Endpoints;
 use super::error::Error;
 use super::transport::parse_endpoint;
 use super::types::Member;
@@ -25,14 +24,8 @@ impl Client {
 
     /// Returns a client with the same settings, and with the list of another client.
     #[cfg(feature = "v3")]
-    pub(crate) fn with_endpoints(&self, endpoints: Arc<Endpoints>) -> Self {
+    pub(crate) fn with_endpoints(&self, endpoints: Arc<super::Endpoints>) -> Self {
         Self { transport: Arc::new(self.transport.with_endpoints(endpoints, None)) }
-    }
-
-    /// Returns a client for only this URL. It accepts any cluster there, so that its caller can compare them.
-    pub(crate) fn at(&self, url: &str) -> Result<Self, Error> {
-        let endpoints = Endpoints::new(vec![parse_endpoint(url)?], self.transport.settings.warn);
-        Ok(Self { transport: Arc::new(self.transport.with_endpoints(endpoints, None)) })
     }
 }
 

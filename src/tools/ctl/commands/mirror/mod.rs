@@ -150,6 +150,7 @@ impl Mirror<'_> {
 
     /// Only returns with an error.
     async fn copy(&mut self, from: i64) -> Result {
+        let history = self.source.connect().await?.bootstrap;
         let copied = if from > 1 { 0 } else { self.copy_keys().await? };
         let (source, start_revision) = (self.source, from.max(copied + 1));
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
@@ -161,8 +162,11 @@ impl Mirror<'_> {
         Err(match watch::follow(source, request, copied, None, apply).await? {
             Ended::Refused(error) => error,
             Ended::GoneBack(error) => source_lost(&error.text),
-            Ended::Compacted(..) if self.has_other_source() => source_lost(watch::COMPACTED),
-            Ended::Compacted(..) => Error::new(FAILED, watch::COMPACTED),
+            // A restore and a recovery skip revisions, and may have lost changes.
+            Ended::Compacted(..) => match history.zip(source.connect().await?.bootstrap) {
+                Some((before, now)) if before != now => source_lost(watch::COMPACTED),
+                _ => Error::new(FAILED, watch::COMPACTED),
+            },
         })
     }
 
