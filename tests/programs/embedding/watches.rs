@@ -41,6 +41,26 @@ async fn watches_end_when_their_cluster_has_gone_back() {
 }
 
 #[tokio::test]
+async fn watches_end_when_a_new_bootstrap_has_passed_their_position() {
+    let mut server = Single::start(Product::Quorate, &[]);
+    let client = patient().build([&server.client_url]).unwrap();
+    let (mut v2, mut v3) = (client.watch("/k").await.unwrap(), client.v3().watch("/k").await.unwrap());
+
+    // Nothing is awaited here, so the watches cannot see the lower positions in between.
+    server.process.kill();
+    std::fs::remove_dir_all(&server.data_dir).unwrap();
+    server.restart();
+    for _ in 0..3 {
+        assert!(server.connect().put("/v2/keys/k", "value=1").unwrap().is_written());
+    }
+    eventually("a new connection", async || client.members().await).await;
+    let (v2, v3) = tokio::join!(wait_for("an error", v2.next()), wait_for("an error", v3.next()));
+    for error in [v2.unwrap().unwrap_err(), v3.unwrap().unwrap_err()] {
+        assert!(matches!(&error, Error::EventsLost(text) if text.contains("bootstrapped again")), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_watch_waits_for_the_near_future_but_not_for_a_position_of_a_lost_recovery() {
     let dir = tempfile::tempdir().unwrap();
     let server = start(config(dir.path())).await;

@@ -1,0 +1,81 @@
+"""All connections of a command use its settings, and the command reports only what a member has said."""
+
+from checking import check, eventually, expect, expect_equal
+from cluster import free_port
+from programs import start
+
+PATIENCE = 60
+PASSWORD = "correct_horse"
+
+
+@check("connections-hide-passwords")
+def hide_passwords(ctx):
+    """The user in a URL logs in, but no message shows its password."""
+    dead = f"http://root:{PASSWORD}@127.0.0.1:{free_port()}"
+    lines = [
+        f"archive {ctx.dir}/archive",
+        f"backup --out {ctx.dir}/backup",
+        "ctl get k --command-timeout 200ms",
+        "ctl endpoint health --command-timeout 200ms",
+        "ctl upgrade status",
+        "health",
+        f"import --from {dead} --to {dead}",
+        "status",
+        "v2 --debug get k",
+        "v2 cluster-health",
+        f"v2 --endpoints {dead}x get k",
+        f"ctl --endpoints {dead}x get k",
+    ]
+    env = {"ETCDCTL_ENDPOINTS": dead}
+    tools = [start(ctx, f"tool{number}", ctx.programs["quorate"], *line.split(), env=env) for number, line in enumerate(lines)]
+    for line, tool in zip(lines, tools, strict=True):
+        eventually(lambda tool=tool: "127.0.0.1" in tool.output(), PATIENCE, f"{line} names the endpoint")
+        if not line.startswith("archive"):
+            tool.wait_for_exit(PATIENCE)
+        expect(PASSWORD not in tool.output(), f"{line} prints {tool.output()!r}")
+
+    (member,) = ctx.static_cluster(1)
+    for line in (f"user add root:{PASSWORD}", "auth enable"):
+        expect_equal(ctx.run(ctx.programs["quorate"], "ctl", "--endpoints", member.url, *line.split()).returncode, 0, line)
+    # The member announces another name.
+    url = f"http://root:{PASSWORD}@localhost:{member.client_port}"
+    for line in (f"backup --out {ctx.dir}/backup", "limit", "v2 set /k v", "ctl upgrade status"):
+        done = ctx.run(ctx.programs["quorate"], *line.split(), env={"ETCDCTL_ENDPOINTS": url})
+        expect(done.returncode == 0 and PASSWORD not in done.stdout + done.stderr, f"{line}: {done.stdout} {done.stderr}")
+
+
+@check("connections-use-the-certificates", modes=("tls",))
+def use_the_certificates(ctx):
+    """The way back to an etcd, and `ctl upgrade`, each have a client of their own."""
+    (member,) = ctx.static_cluster(1)
+    etcd = ctx.etcd("m2").start()
+    ctx.wait_healthy([etcd])
+    ctx.put(member, "/k", "v")
+    done = ctx.run(ctx.programs["quorate"], "import", "--from", member.url, "--to", etcd.url)
+    expect_equal(done.returncode, 0, f"the exit code of the import, which says {done.stderr!r}")
+    expect_equal(ctx.get(etcd, "/k").node["value"], "v", "the copy")
+
+    files = ctx.certificates
+    unverified = ["--insecure-skip-tls-verify", "--cert", files.cert, "--key", files.key, "--endpoints", member.url]
+    tool = start(ctx, "upgrade", ctx.programs["quorate"], "ctl", *unverified, "upgrade", "status")
+    expect_equal(tool.wait_for_exit(PATIENCE), 0, "the exit code of upgrade status")
+
+
+@check("connections-keep-alive-outlasts-an-outage")
+def keep_alive_outlasts_an_outage(ctx):
+    """The member is down for longer than the TTL, and still has the lease afterwards."""
+    (member,) = ctx.static_cluster(1)
+    ctl = [ctx.programs["quorate"], "ctl", "--endpoints", member.url]
+    lease = ctx.run(*ctl, "lease", "grant", "5").stdout.split()[1]
+    keeper = start(ctx, "keeper", *ctl, "lease", "keep-alive", lease)
+    eventually(lambda: "keepalived" in keeper.output(), PATIENCE, "the first renewal")
+    member.kill()
+    eventually(lambda: "still trying" in keeper.output() or not keeper.alive, PATIENCE, "the TTL has passed")
+    expect(keeper.alive, f"the command has ended with {keeper.output()!r}")
+
+    renewals = keeper.output().count("keepalived")
+    member.start()
+    eventually(lambda: keeper.output().count("keepalived") > renewals, PATIENCE, "a renewal after the outage")
+    ctx.run(*ctl, "lease", "revoke", lease)
+    expect_equal(keeper.wait_for_exit(PATIENCE), 0, "the exit code")
+    expect("expired or revoked" in keeper.output(), f"the command says {keeper.output()!r}")

@@ -1,0 +1,364 @@
+"""Two clusters with the same settings, and clusters that lose their data: a client stays with the one that it was given."""
+
+import contextlib
+import json
+import re
+import shutil
+import socket
+import threading
+
+from checking import check, eventually, expect, expect_equal
+from cluster import free_port
+from programs import start
+
+PATIENCE = 60
+OTHER_CLUSTER = "leads to another cluster"
+KEPT_COPY = "the destination keeps its copy"
+
+# A command line for each command that runs until it is stopped, and a text that it prints when it has begun.
+LASTING = {
+    "archive": ("archive {dir}/archive", "saved a base"),
+    "dns": ("dns --listen 127.0.0.1:{port}", "are current"),
+    "follow": ("follow /services/web -- cat", "10.0.0.2"),
+    "ctl announce": ("ctl announce /announced/v3 up --ttl 6", ""),
+    "ctl elect": ("ctl elect /election/v3 me", "/election/v3/"),
+    "ctl lease keep-alive": ("ctl lease keep-alive {lease}", "keepalived"),
+    "ctl lock": ("ctl lock --ttl 600 /lock/v3", "/lock/v3/"),
+    "ctl make-mirror": ("ctl make-mirror --prefix /services/ {standby}", ""),
+    "ctl watch": ("ctl watch --rev 1 --prefix /services/", "10.0.0.2"),
+    "v2 announce": ("v2 announce /announced/v2 up --ttl 6", ""),
+    "v2 cluster-health": ("v2 cluster-health --forever", "next check"),
+    "v2 elect": ("v2 elect --ttl 600 /election/v2 me", "me"),
+    "v2 exec-watch": ("v2 exec-watch --recursive /services -- printenv ETCD_WATCH_VALUE", "10.0.0.2"),
+    "v2 lock": ("v2 lock --ttl 600 /lock/v2 -- sh -c echo${{IFS}}held;sleep${{IFS}}600", "held"),
+    "v2 top": ("v2 top", "REQUESTS/S"),
+    "v2 watch": ("v2 watch --forever --recursive /services", "10.0.0.2"),
+}
+
+# The commands that end by themselves. A group stands for all its commands.
+BRIEF = {
+    "": "backup cert changes check completion config demo healing health import launchers limit man recover restore services "
+    "status swap undo utl version",
+    "ctl": "alarm auth compaction completion defrag del endpoint get member move-leader put role snapshot txn upgrade user version",
+    "ctl lease": "grant list revoke timetolive",
+    "v2": "auth backup completion get help ls man member mk mkdir rm rmdir role set setdir tree update updatedir upgrade user",
+}
+
+
+def commands_of(ctx, group):
+    """The names in the help of a group, which is made from its table of commands."""
+    text = ctx.run(ctx.programs["quorate"], *group.split(), "--help").stdout
+    if not group:
+        return set(re.findall(r"^  quorate ([a-z][\w-]*)", text, re.MULTILINE))
+    section = re.search(r"^commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL | re.IGNORECASE)[1]
+    return set(re.findall(r"^ {2,3}([a-z][\w-]*)", section, re.MULTILINE))
+
+
+def expect_all_commands_are_listed(ctx):
+    found = {f"{group} {name}".strip() for group in BRIEF for name in commands_of(ctx, group)} - set(BRIEF)
+    listed = {f"{group} {name}".strip() for group, names in BRIEF.items() for name in names.split()} | set(LASTING)
+    expect_equal(sorted(found ^ listed), [], "the commands that must be added to LASTING or BRIEF, or removed there")
+
+
+def twin_sites(ctx, program=None):
+    """Starts two clusters with the same IDs. Both announce the address of the first, and one at which nothing listens."""
+    ports = [(free_port(), free_port()) for _ in range(2)]
+    # A client takes loopback URLs only from a member that announces the port at which it was asked.
+    announced = f"http://127.0.0.1:{ports[0][0]},http://127.0.0.2:{ports[1][0]}"
+    flags = ["--name", "site", "--advertise-client-urls", announced, "--initial-advertise-peer-urls", f"http://127.0.0.2:{ports[0][1]}"]
+    flags += ["--listen-client-urls", "http://{client}", "--listen-peer-urls", "http://{peer}"]
+    sites = [ctx.member("site", *flags, ports=pair, program=program).start() for pair in ports]
+    ctx.wait_healthy(sites)
+    ids = {ctx.http("GET", f"{site.url}/v2/members").headers["X-Etcd-Cluster-Id"] for site in sites}
+    expect_equal(len(ids), 1, "the number of cluster IDs")
+    return sites
+
+
+def single(ctx, name):
+    member = ctx.member(name, *ctx.urls()).start()
+    ctx.wait_healthy([member])
+    return member
+
+
+def wipe(ctx, member):
+    member.kill()
+    shutil.rmtree(member.data)
+    ctx.wait_healthy([member.start()])
+
+
+def ctl(ctx, member, *arguments):
+    done = ctx.run(ctx.programs["quorate"], "ctl", "--endpoints", member.url, "--command-timeout=30s", *arguments)
+    expect(done.returncode == 0, f"ctl {arguments}: {done.stderr}")
+    return done.stdout
+
+
+def value(ctx, member, key):
+    return ctl(ctx, member, "get", "--print-value-only", key).strip()
+
+
+def revision(ctx, member):
+    return json.loads(ctl(ctx, member, "get", "k", "-w", "json"))["header"]["revision"]
+
+
+def launch(ctx, name, url, line):
+    argv = [ctx.programs["quorate"], *line.split()]
+    if name == "v2 top":
+        # It keeps running only on a terminal. Its errors would not fit into the default width.
+        argv = ["script", "--quiet", "--flush", "--command", f"stty cols 300 rows 50; exec {' '.join(argv)}", "/dev/null"]
+    return start(ctx, name.replace(" ", "-"), *argv, env={"ETCDCTL_ENDPOINTS": url})
+
+
+def wait_for_text(tool, text):
+    eventually(lambda: text in tool.output(), PATIENCE, f"{tool.name} prints {text!r}")
+
+
+def wait_for_value(ctx, member, key, expected):
+    eventually(lambda: value(ctx, member, key) == expected, PATIENCE, f"{key} is {expected!r} at {member.url}", 0.2)
+
+
+@check("sites-lasting-commands", timeout=300)
+def lasting_commands(ctx):
+    """The member of each command fails, and the address that it has announced leads to the other site."""
+    expect_all_commands_are_listed(ctx)
+    other, own = twin_sites(ctx)
+    standby = single(ctx, "standby")
+    places = {"dir": ctx.dir, "port": free_port(), "standby": standby.url, "lease": ctl(ctx, own, "lease", "grant", "9").split()[1]}
+    tools = {name: launch(ctx, name, own.url, line.format(**places)) for name, (line, _) in LASTING.items()}
+
+    def have_begun():
+        ctx.put(own, "/services/web/a", "10.0.0.2:80")
+        return all(text in tools[name].output() for name, (_, text) in LASTING.items())
+
+    eventually(have_begun, PATIENCE, "all commands have begun", 0.5)
+    for api in ("v2", "v3"):
+        wait_for_value(ctx, own, f"/announced/{api}", "up")
+    wait_for_value(ctx, standby, "/services/web/a", "10.0.0.2:80")
+
+    own.kill()
+    ctx.put(other, "/services/web/a", "10.9.9.9:80")
+    before = revision(ctx, other)
+    for tool in tools.values():
+        wait_for_text(tool, OTHER_CLUSTER)
+    expect_equal((revision(ctx, other), ctl(ctx, other, "lease", "list")), (before, "found 0 leases\n"), "the other site")
+
+    ctx.wait_healthy([own.start()])
+    ctx.put(own, "/services/web/a", "10.0.0.3:80")
+    for name in ("follow", "ctl watch", "v2 watch", "v2 exec-watch"):
+        wait_for_text(tools[name], "10.0.0.3")
+    wait_for_value(ctx, standby, "/services/web/a", "10.0.0.3:80")
+    for tool in tools.values():
+        expect(tool.alive and "10.9.9.9" not in tool.output(), f"{tool.name} says {tool.output()!r}")
+    for tool in tools.values():
+        tool.stop()
+
+
+@check("sites-given-address-after-a-wipe")
+def after_a_wipe(ctx):
+    """Announcers continue in the new cluster. Watchers end, although it has passed their position meanwhile."""
+    other, own = twin_sites(ctx)
+    done = ctx.run(ctx.programs["quorate"], "v2", "--endpoints", own.url, "set", "/brief", "own")
+    expect_equal((done.returncode, value(ctx, own, "/brief")), (0, "own"), f"a brief command that says {done.stderr!r}")
+    done = ctx.run(ctx.programs["quorate"], "v2", "--endpoints", own.url, "cluster-health")
+    expect(done.returncode != 0 and "cluster is split" in done.stdout, f"cluster-health says {done.stdout!r}")
+    watchers = {name: launch(ctx, name, own.url, LASTING[name][0]) for name in ("ctl watch", "v2 watch")}
+    for name in ("ctl announce", "v2 announce"):
+        launch(ctx, name, own.url, LASTING[name][0])
+    eventually(
+        lambda: ctx.put(own, "/services/web/a", "10.0.0.2:80") and all("10.0.0.2" in tool.output() for tool in watchers.values()),
+        PATIENCE,
+        "the watchers have begun",
+        0.2,
+    )
+    for api in ("v2", "v3"):
+        wait_for_value(ctx, own, f"/announced/{api}", "up")
+
+    reached = ctx.put(own, "/last", "v").index
+    for watcher in watchers.values():
+        watcher.pause()
+    wipe(ctx, own)
+    for _ in range(reached + 10):
+        ctx.put(own, "/services/web/a", "10.9.9.9:80")
+    for watcher in watchers.values():
+        watcher.resume()
+    for api in ("v2", "v3"):
+        wait_for_value(ctx, own, f"/announced/{api}", "up")
+    for watcher in watchers.values():
+        expect(watcher.wait_for_exit(PATIENCE) != 0, f"{watcher.name} has succeeded")
+        expect("bootstrapped again" in watcher.output() and "10.9.9.9" not in watcher.output(), f"{watcher.name}: {watcher.output()!r}")
+    expect_equal(ctl(ctx, other, "get", "--prefix", "/"), "", "the keys of the other site")
+
+
+class Balancer:
+    """Passes the connections at a second address of a member's port to `target`."""
+
+    def __init__(self, ctx, target):
+        self.target, self.sockets = target, []
+        self.listener = socket.create_server(("127.0.0.3", target.client_port))
+        self.url = f"http://127.0.0.3:{target.client_port}"
+        ctx.cleanups.append(self.listener.close)
+        threading.Thread(target=self.serve, daemon=True).start()
+
+    def serve(self):
+        with contextlib.suppress(OSError):
+            while True:
+                client = self.listener.accept()[0]
+                try:
+                    member = socket.create_connection((self.target.host, self.target.client_port))
+                except OSError:
+                    client.close()
+                    continue
+                self.sockets += [client, member]
+                for pair in ((client, member), (member, client)):
+                    threading.Thread(target=self.copy, args=pair, daemon=True).start()
+
+    @staticmethod
+    def copy(source, destination):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                destination.sendall(data)
+        with contextlib.suppress(OSError):
+            destination.shutdown(socket.SHUT_RDWR)
+
+    def drop_connections(self):
+        sockets, self.sockets = self.sockets, []
+        for connection in sockets:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+
+def mirror_between_sites(ctx, program):
+    source, destination = twin_sites(ctx, program)
+    balancer = Balancer(ctx, destination)
+    mirror = launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {balancer.url}")
+    announcer = launch(ctx, "announcer", balancer.url, "ctl announce /announced up --ttl 600")
+    first = revision(ctx, source)
+
+    def expect_copy(number):
+        wait_for_value(ctx, destination, "/app/counter", str(number))
+        expect_equal(revision(ctx, source), first + number, "the revision of the source")
+
+    def count(number):
+        ctl(ctx, source, "put", "/app/counter", str(number))
+
+    count(1)
+    expect_copy(1)
+    wait_for_value(ctx, destination, "/announced", "up")
+    balancer.drop_connections()
+    count(2)
+    expect_copy(2)
+    ctl(ctx, destination, "del", "/announced")
+    wait_for_value(ctx, destination, "/announced", "up")
+    announcer.stop()
+
+    destination.kill()
+    count(3)
+    eventually(lambda: re.search("leads to (another cluster|the source)", mirror.output()), PATIENCE, "the mirror has found its source")
+    ctx.wait_healthy([destination.start()])
+    expect_copy(3)
+
+    balancer.target = source
+    balancer.drop_connections()
+    count(4)
+    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
+    expect("would overwrite its own source" in mirror.output(), f"the mirror says {mirror.output()!r}")
+    expect_equal((revision(ctx, source), ctl(ctx, source, "lease", "list")), (first + 4, "found 0 leases\n"), "the source")
+
+
+@check("sites-mirror")
+def mirror_of_this_release(ctx):
+    """The destination announces the address of the source. In the end, its balancer also leads there."""
+    mirror_between_sites(ctx, None)
+
+
+@check("sites-mirror-of-older-clusters", older="0.8.0")
+def mirror_of_older_clusters(ctx):
+    """The same with clusters that show no bootstrap."""
+    mirror_between_sites(ctx, ctx.programs["older"])
+
+
+@check("sites-mirror-after-a-wipe")
+def mirror_after_a_wipe(ctx):
+    """A new destination gets all keys again. A new source stops the mirror, also if it has passed the old revision."""
+    source, destination = single(ctx, "source"), single(ctx, "destination")
+    ctx.put(source, "/app/old", "kept")
+    within = launch(ctx, "within", source.url, f"ctl make-mirror --prefix /app/ --dest-prefix /copy/ {source.url}")
+    wait_for_value(ctx, source, "/copy/old", "kept")
+    within.stop()
+
+    mirror = launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {destination.url}")
+    wait_for_value(ctx, destination, "/app/old", "kept")
+    wipe(ctx, destination)
+    ctx.put(source, "/app/new", "kept")
+    for key in ("/app/old", "/app/new"):
+        wait_for_value(ctx, destination, key, "kept")
+    # The mirror may repeat the last write. A further key shows that it is done with that.
+    ctx.put(source, "/app/last", "kept")
+    wait_for_value(ctx, destination, "/app/last", "kept")
+
+    mirror.pause()
+    wipe(ctx, source)
+    for _ in range(20):
+        ctx.put(source, "/app/old", "lost")
+    mirror.resume()
+    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
+    expect(KEPT_COPY in mirror.output(), f"the mirror says {mirror.output()!r}")
+    expect_equal(value(ctx, destination, "/app/old"), "kept", "the copy")
+
+
+@check("sites-mirror-after-a-recovery")
+def mirror_after_a_recovery(ctx):
+    """A recovery of the source may have lost changes that the destination has."""
+    source, destination = single(ctx, "source"), single(ctx, "destination")
+    ctx.put(source, "/app/old", "kept")
+    mirror = launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {destination.url}")
+    wait_for_value(ctx, destination, "/app/old", "kept")
+    source.kill()
+    source.argv.append("--force-new-cluster")
+    ctx.wait_healthy([source.start()])
+    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
+    expect(KEPT_COPY in mirror.output(), f"the mirror says {mirror.output()!r}")
+
+
+def import_from_a_wiped_etcd(ctx, is_unobserved):
+    etcd, new = ctx.etcd("etcd").start(), single(ctx, "new")
+    ctx.wait_healthy([etcd])
+    for number in range(30):
+        ctx.put(etcd, f"/app/{number}", "kept")
+
+    def run(*arguments):
+        return ctx.run(ctx.programs["quorate"], "import", "--to", new.url, *arguments, timeout=PATIENCE)
+
+    def expect_refusal(*arguments):
+        done = run(*arguments)
+        expect(done.returncode == 1 and "--cut-over --force" in done.stderr, f"import {arguments}: {done.stdout} {done.stderr}")
+
+    expect_equal(run("--from", etcd.url).returncode, 0, "the exit code of the copy")
+    if is_unobserved:
+        new.kill()
+    wipe(ctx, etcd)
+    if not is_unobserved:
+        expect_refusal("--from", etcd.url)
+        new.kill()
+    for number in range(60):
+        ctx.put(etcd, "/heartbeat", str(number))
+    ctx.wait_healthy([new.start()])
+
+    for arguments in (("--cut-over", "--observe", "0"), ("--from", etcd.url), ("--abort",)):
+        expect_refusal(*arguments)
+    expect_equal(ctx.http("PUT", new.key("/dropped"), {"value": "v"}).status, 500, "a write that the cut-over would drop")
+    done = run("--cut-over", "--force")
+    expect(done.returncode == 0 and "lost its data" in done.stdout, f"the cut-over: {done.stdout} {done.stderr}")
+    expect_equal([node["key"] for node in ctx.get(new, "/").node["nodes"]], ["/app"], "the directories")
+    expect_equal([node["value"] for node in ctx.get(new, "/app").node["nodes"]], ["kept"] * 30, "the values")
+
+
+@check("sites-import-notices-a-lower-index")
+def import_with_a_lower_index(ctx):
+    """The etcd starts with an empty directory. Later, its index passes that of the copy."""
+    import_from_a_wiped_etcd(ctx, is_unobserved=False)
+
+
+@check("sites-import-notices-another-history")
+def import_with_another_history(ctx):
+    """The same while the new cluster is down, so that it never sees the lower index."""
+    import_from_a_wiped_etcd(ctx, is_unobserved=True)
