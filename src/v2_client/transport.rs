@@ -15,9 +15,8 @@ use crate::tls::{ClientTls, log_warning};
 use bytes::Bytes;
 use reqwest::Url;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 /// Upper bound of a response's body, in bytes. Protects the client's memory from a broken server.
 const MAX_BODY: usize = 512 << 20;
@@ -74,15 +73,15 @@ pub(super) struct Transport {
     /// certificates.
     tls: OnceLock<Result<reqwest::Client, String>>,
     pub(super) settings: Settings,
-    /// Whether a given endpoint has dropped a connection, and no response was complete since.
-    was_dropped: AtomicBool,
+    /// When a given endpoint has dropped a connection, if no response was complete since.
+    dropped: Mutex<Option<Instant>>,
 }
 
 impl Transport {
     pub(super) fn new(endpoints: Vec<Url>, settings: Settings) -> Result<Self, Error> {
         Ok(Self {
             endpoints: Endpoints::new(endpoints, settings.warn),
-            was_dropped: AtomicBool::new(false),
+            dropped: Mutex::default(),
             plain: plain_client().map_err(Error::InvalidConfig)?,
             tls: OnceLock::new(),
             settings,
@@ -97,7 +96,7 @@ impl Transport {
             plain: self.plain.clone(),
             tls: self.tls.clone(),
             settings: Settings { addressee, ..self.settings.clone() },
-            was_dropped: AtomicBool::new(false),
+            dropped: Mutex::default(),
         }
     }
 
@@ -139,7 +138,7 @@ impl Transport {
         let mut waiting: VecDeque<&Url> = order.map(|at| &endpoints[at]).collect();
         let (mut failures, added) = (Vec::new(), OnceLock::new());
         while let Some(endpoint) = waiting.pop_front() {
-            let attempt = self.try_unless_silent(endpoint, request);
+            let (attempt, sent) = (self.try_unless_silent(endpoint, request), Instant::now());
             let outcome = match request.attempt_timeout {
                 Some(timeout) if !waiting.is_empty() => {
                     let late = |_| Ok(Err(EndpointError::timeout(&endpoint_name(endpoint))));
@@ -150,10 +149,10 @@ impl Transport {
             let failure = match outcome? {
                 Ok(response) => {
                     if !response.body.is_empty() {
-                        self.was_dropped.store(false, Ordering::Relaxed);
+                        *self.dropped() = None;
                     } else if request.long_poll && response.unfinished.is_none() {
                         // A member ends a watch without an event when it stops or is cut off.
-                        self.on_dropped(&response.endpoint);
+                        self.on_dropped(&response.endpoint, sent);
                     }
                     return Ok(response);
                 }
@@ -162,7 +161,7 @@ impl Transport {
 
             if failure.kind != FailureKind::Broken {
                 self.leave(&failure.endpoint);
-            } else if self.on_dropped(&failure.endpoint) && failures.len() < endpoints.len() {
+            } else if self.on_dropped(&failure.endpoint, sent) && failures.len() < endpoints.len() {
                 waiting.push_front(endpoint);
             }
             if request.send_once && !failure.was_not_executed() {
@@ -180,14 +179,19 @@ impl Transport {
         if failures.is_empty() { Err(Error::NoEndpoints) } else { Err(Error::Cluster(failures)) }
     }
 
+    fn dropped(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Handles a connection that the endpoint with this name has ended early. Returns whether the client stays there.
     ///
-    /// A given endpoint gets a second chance before a learned one, which may lead to an etcd of another site.
-    pub(super) fn on_dropped(&self, name: &str) -> bool {
+    /// A given endpoint gets a second chance before a learned one, which may lead to an etcd of another site. All
+    /// requests that were `sent` before the first drop share that chance.
+    pub(super) fn on_dropped(&self, name: &str, sent: Instant) -> bool {
         let urls = self.endpoints.urls();
         let stays = urls.iter().any(|url| endpoint_name(url) == name && self.endpoints.is_given(url))
             && urls.iter().any(|url| !self.endpoints.is_given(url))
-            && !self.was_dropped.swap(true, Ordering::Relaxed);
+            && sent <= *self.dropped().get_or_insert_with(Instant::now);
         if !stays {
             self.leave(name);
         }

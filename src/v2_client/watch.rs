@@ -165,6 +165,7 @@ impl Watcher {
     /// Sends one long poll. Returns `None` if it has ended without an event, or if its member is silent.
     async fn poll(&mut self) -> Result<Option<Response>, Error> {
         let request = Request { body_timeout: Some(Duration::ZERO), ..self.request() };
+        let sent = Instant::now();
         let mut response = self.client.transport.execute(&request).await?;
         // The index of a new cluster is 0.
         if let (true, Ok(index)) =
@@ -190,7 +191,7 @@ impl Watcher {
                 body = read_body(&mut rest, None) => {
                     response.body = body.ok().flatten().unwrap_or_default();
                     if response.body.is_empty() {
-                        transport.on_dropped(&response.endpoint);
+                        transport.on_dropped(&response.endpoint, sent);
                     }
                 }
                 () = self.probe(&response.endpoint) => transport.leave(&response.endpoint),

@@ -230,7 +230,7 @@ def mirror_between_sites(ctx, program):
     source, destination = twin_sites(ctx, program)
     balancer = Balancer(ctx, destination)
     mirror = launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {balancer.url}")
-    announcer = launch(ctx, "announcer", balancer.url, "ctl announce /announced up --ttl 600")
+    announcers = {api: launch(ctx, api, balancer.url, f"{api} announce /announced/{api} up --ttl 600") for api in ("ctl", "v2")}
     first = revision(ctx, source)
 
     def expect_copy(number):
@@ -242,13 +242,15 @@ def mirror_between_sites(ctx, program):
 
     count(1)
     expect_copy(1)
-    wait_for_value(ctx, destination, "/announced", "up")
+    for api in announcers:
+        wait_for_value(ctx, destination, f"/announced/{api}", "up")
     balancer.drop_connections()
     count(2)
     expect_copy(2)
-    ctl(ctx, destination, "del", "/announced")
-    wait_for_value(ctx, destination, "/announced", "up")
-    announcer.stop()
+    for api, announcer in announcers.items():
+        ctl(ctx, destination, "del", f"/announced/{api}")
+        wait_for_value(ctx, destination, f"/announced/{api}", "up")
+        announcer.stop()
 
     destination.kill()
     count(3)
@@ -274,6 +276,20 @@ def mirror_of_this_release(ctx):
 def mirror_of_older_clusters(ctx):
     """The same with clusters that show no bootstrap."""
     mirror_between_sites(ctx, ctx.programs["older"])
+
+
+@check("sites-mirror-of-an-etcd")
+def mirror_of_an_etcd(ctx):
+    """An etcd shows no bootstrap. It can be the destination, but not of its own keys."""
+    source, etcd = single(ctx, "source"), ctx.etcd("etcd").start()
+    ctx.wait_healthy([etcd])
+    ctx.put(source, "/app/key", "v")
+    launch(ctx, "mirror", source.url, f"ctl make-mirror {etcd.url}")
+    wait_for_value(ctx, etcd, "/app/key", "v")
+    before = revision(ctx, etcd)
+    circle = launch(ctx, "circle", etcd.url, f"ctl make-mirror localhost:{etcd.client_port}")
+    expect_equal((circle.wait_for_exit(PATIENCE), revision(ctx, etcd)), (1, before), "the exit code and the revision")
+    expect("would overwrite its own source" in circle.output(), f"the mirror says {circle.output()!r}")
 
 
 @check("sites-mirror-after-a-wipe")

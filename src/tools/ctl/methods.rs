@@ -22,6 +22,11 @@ const fn long(path: &'static str, kind: Kind) -> Method {
     Method { path, kind, is_short: false }
 }
 
+/// The same method for a command that waits for a cluster that is down, unless `--command-timeout` is set.
+pub(super) const fn patient(method: Method) -> Method {
+    Method { is_short: false, ..method }
+}
+
 /// An encoded response.
 pub(super) struct Reply {
     /// That of the method.

@@ -3,13 +3,14 @@
 //! Any address can lead to the source: a load balancer can be changed, and two sites with the same settings announce
 //! the same names. So the mirror examines each new connection, and sends its writes on no other one.
 
-use super::patient;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_warning;
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::commands::watch::current_revision;
 use crate::tools::ctl::error::{Error, FAILED, Result};
-use crate::tools::ctl::methods::{LEASE_GRANT, LEASE_REVOKE, LEASE_TIME_TO_LIVE, Method, RANGE, Reply};
+use crate::tools::ctl::methods::{
+    LEASE_GRANT, LEASE_REVOKE, LEASE_TIME_TO_LIVE, Method, RANGE, Reply, patient,
+};
 use crate::v3_client::{Call, Connection, Kind};
 use bytes::Bytes;
 use prost::Message;

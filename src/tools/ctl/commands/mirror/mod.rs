@@ -14,7 +14,7 @@ use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, FAILED, Result};
 use crate::tools::ctl::line::Line;
-use crate::tools::ctl::methods::{Method, PUT, RANGE, Reply, TXN};
+use crate::tools::ctl::methods::{Method, PUT, RANGE, Reply, TXN, patient};
 use crate::tools::ctl::settings::{GLOBAL_FLAGS, Settings};
 use bytes::Bytes;
 use destination::Destination;
@@ -258,9 +258,4 @@ impl Mirror<'_> {
 
 fn source_lost(reason: &str) -> Error {
     Error::new(FAILED, format_args!("{reason}. {KEPT_COPY}"))
-}
-
-/// A mirror waits for a cluster that is down, unless `--command-timeout` is set.
-const fn patient(method: Method) -> Method {
-    Method { is_short: false, ..method }
 }
