@@ -100,7 +100,7 @@ impl WatchRequest {
                     return Err(Error::EventsLost(gone_back("index", after, index)));
                 }
                 Err(error) if error.is_transient() && !self.client.is_stopped() => {
-                    sleep(backoff.pause()).await
+                    sleep(backoff.pause()).await;
                 }
                 read => return read.map(drop),
             }

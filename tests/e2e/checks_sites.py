@@ -13,6 +13,7 @@ from programs import start
 
 PATIENCE = 60
 OTHER_CLUSTER = "leads to another cluster"
+IS_SOURCE = "would overwrite its own source"
 KEPT_COPY = "the destination keeps its copy"
 
 # A command line for each command that runs until it is stopped, and a text that it prints when it has begun.
@@ -110,6 +111,11 @@ def launch(ctx, name, url, line):
 
 def wait_for_text(tool, text):
     eventually(lambda: text in tool.output(), PATIENCE, f"{tool.name} prints {text!r}")
+
+
+def expect_failure(tool, text):
+    expect_equal(tool.wait_for_exit(PATIENCE), 1, f"the exit code of {tool.name}")
+    expect(text in tool.output(), f"{tool.name} says {tool.output()!r}")
 
 
 def wait_for_value(ctx, member, key, expected):
@@ -261,8 +267,7 @@ def mirror_between_sites(ctx, program):
     balancer.target = source
     balancer.drop_connections()
     count(4)
-    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
-    expect("would overwrite its own source" in mirror.output(), f"the mirror says {mirror.output()!r}")
+    expect_failure(mirror, IS_SOURCE)
     expect_equal((revision(ctx, source), ctl(ctx, source, "lease", "list")), (first + 4, "found 0 leases\n"), "the source")
 
 
@@ -288,8 +293,8 @@ def mirror_of_an_etcd(ctx):
     wait_for_value(ctx, etcd, "/app/key", "v")
     before = revision(ctx, etcd)
     circle = launch(ctx, "circle", etcd.url, f"ctl make-mirror localhost:{etcd.client_port}")
-    expect_equal((circle.wait_for_exit(PATIENCE), revision(ctx, etcd)), (1, before), "the exit code and the revision")
-    expect("would overwrite its own source" in circle.output(), f"the mirror says {circle.output()!r}")
+    expect_failure(circle, IS_SOURCE)
+    expect_equal(revision(ctx, etcd), before, "the revision")
 
 
 @check("sites-mirror-after-a-wipe")
@@ -316,8 +321,7 @@ def mirror_after_a_wipe(ctx):
     for _ in range(20):
         ctx.put(source, "/app/old", "lost")
     mirror.resume()
-    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
-    expect(KEPT_COPY in mirror.output(), f"the mirror says {mirror.output()!r}")
+    expect_failure(mirror, KEPT_COPY)
     expect_equal(value(ctx, destination, "/app/old"), "kept", "the copy")
 
 
@@ -331,8 +335,7 @@ def mirror_after_a_recovery(ctx):
     source.kill()
     source.argv.append("--force-new-cluster")
     ctx.wait_healthy([source.start()])
-    expect_equal(mirror.wait_for_exit(PATIENCE), 1, "the exit code of the mirror")
-    expect(KEPT_COPY in mirror.output(), f"the mirror says {mirror.output()!r}")
+    expect_failure(mirror, KEPT_COPY)
 
 
 def import_from_a_wiped_etcd(ctx, is_unobserved):

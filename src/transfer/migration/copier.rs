@@ -190,7 +190,7 @@ async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyErr
     let latest =
         member.read(Consistency::Local).await?.store.history().last().map(|event| LastEvent::of_copy(event));
     follower.spawn(supervisor::task("follow-etcd", async move {
-        follow(&followed, seen + 1, latest, &sender).await
+        follow(&followed, seen + 1, latest, &sender).await;
     }));
     let probed = Arc::clone(&etcd);
     follower.spawn(supervisor::task("probe-etcd", async move {
