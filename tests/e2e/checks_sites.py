@@ -29,7 +29,7 @@ LASTING = {
     "ctl watch": ("ctl watch --rev 1 --prefix /services/", "10.0.0.2"),
     "v2 announce": ("v2 announce /announced/v2 up --ttl 6", ""),
     "v2 cluster-health": ("v2 cluster-health --forever", "next check"),
-    "v2 elect": ("v2 elect --ttl 600 /election/v2 me", "me"),
+    "v2 elect": ("v2 elect --ttl 600 /election/v2 chosen", "chosen"),
     "v2 exec-watch": ("v2 exec-watch --recursive /services -- printenv ETCD_WATCH_VALUE", "10.0.0.2"),
     "v2 lock": ("v2 lock --ttl 600 /lock/v2 -- sh -c echo${{IFS}}held;sleep${{IFS}}600", "held"),
     "v2 top": ("v2 top", "REQUESTS/S"),
@@ -128,7 +128,7 @@ def lasting_commands(ctx):
     expect_all_commands_are_listed(ctx)
     other, own = twin_sites(ctx)
     standby = single(ctx, "standby")
-    places = {"dir": ctx.dir, "port": free_port(), "standby": standby.url, "lease": ctl(ctx, own, "lease", "grant", "9").split()[1]}
+    places = {"dir": ctx.dir, "port": free_port(), "standby": standby.url, "lease": ctl(ctx, own, "lease", "grant", "30").split()[1]}
     tools = {name: launch(ctx, name, own.url, line.format(**places)) for name, (line, _) in LASTING.items()}
 
     def have_begun():
@@ -259,6 +259,7 @@ def mirror_between_sites(ctx, program):
         announcer.stop()
 
     destination.kill()
+    balancer.drop_connections()
     count(3)
     eventually(lambda: re.search("leads to (another cluster|the source)", mirror.output()), PATIENCE, "the mirror has found its source")
     ctx.wait_healthy([destination.start()])
