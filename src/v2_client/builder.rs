@@ -35,7 +35,8 @@ impl Client {
     pub fn endpoints(&self) -> Vec<String> {
         let (urls, logins) = (self.transport.endpoints.urls(), &self.transport.settings.logins);
         let as_given = |url: &Url| {
-            endpoint_name(logins.iter().find(|login| with_login(login, None) == *url).unwrap_or(url))
+            let login = logins.iter().find(|login| with_login(login, None) == *url);
+            login.unwrap_or(url).as_str().trim_end_matches('/').to_owned()
         };
         urls.iter().map(as_given).collect()
     }

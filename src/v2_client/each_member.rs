@@ -19,13 +19,7 @@ impl Client {
     /// Returns a client that takes only this way, and accepts no answer of another member.
     pub(crate) fn on_way(&self, way: &Way) -> Result<Self, Error> {
         let endpoints = self.transport.endpoints.only(parse_endpoint(&way.url)?);
-        Ok(Self { transport: Arc::new(self.transport.with_endpoints(endpoints, Some(way.addressee))) })
-    }
-
-    /// Returns a client with the same settings, and with the list of another client.
-    #[cfg(feature = "v3")]
-    pub(crate) fn with_endpoints(&self, endpoints: Arc<super::Endpoints>) -> Self {
-        Self { transport: Arc::new(self.transport.with_endpoints(endpoints, None)) }
+        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, way.addressee)) })
     }
 }
 

@@ -88,14 +88,14 @@ impl Transport {
         })
     }
 
-    /// The same settings and connections, for other endpoints.
+    /// The same settings and connections, for a single member.
     #[cfg(feature = "server")]
-    pub(super) fn with_endpoints(&self, endpoints: Arc<Endpoints>, addressee: Option<Addressee>) -> Self {
+    pub(super) fn of_member(&self, endpoints: Arc<Endpoints>, addressee: Addressee) -> Self {
         Self {
             endpoints,
             plain: self.plain.clone(),
             tls: self.tls.clone(),
-            settings: Settings { addressee, ..self.settings.clone() },
+            settings: Settings { addressee: Some(addressee), ..self.settings.clone() },
             dropped: Mutex::default(),
         }
     }
@@ -427,9 +427,9 @@ pub(super) fn with_login(url: &Url, login: Option<&Url>) -> Url {
     url
 }
 
-/// The endpoint's URL without a trailing slash.
+/// The endpoint's URL without a user and a trailing slash.
 pub(super) fn endpoint_name(endpoint: &Url) -> String {
-    endpoint.as_str().trim_end_matches('/').to_owned()
+    with_login(endpoint, None).as_str().trim_end_matches('/').to_owned()
 }
 
 fn request_url(endpoint: &Url, request: &Request) -> Url {

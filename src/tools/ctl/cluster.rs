@@ -83,31 +83,24 @@ impl Cluster {
         self.client.members.has_several_endpoints()
     }
 
-    /// Returns a client of the v2 API for the endpoints of the user, with the same settings.
-    pub(super) fn v2(&self) -> std::result::Result<v2_client::Client, v2_client::Error> {
-        let timeout = self.settings.command_timeout.unwrap_or(COMMAND_TIMEOUT);
-        let mut builder = v2_client::Client::builder()
-            .tls(self.settings.tls.clone())
-            .timeout(timeout)
-            .total_timeout(timeout);
-        if let Credentials::Password { name, password } = &self.settings.login {
-            builder = builder.credentials(name, password);
-        }
-        builder.build(self.endpoints.iter().map(|endpoint| &endpoint.url))
+    /// Returns a client of the v2 API with the same members and settings, and with these timeouts for one member
+    /// and for a call. That API accepts no token.
+    pub(super) fn v2(&self, timeout: Duration, total: Duration) -> Result<v2_client::Client> {
+        let builder =
+            v2_client::Client::builder().tls(self.settings.tls.clone()).timeout(timeout).total_timeout(total);
+        let builder = match &self.settings.login {
+            Credentials::Password { name, password } => builder.credentials(name, password),
+            Credentials::None | Credentials::Token(_) => builder,
+        };
+        builder
+            .build_sharing(Arc::clone(&self.client.members.endpoints))
+            .map_err(|error| Error::new(FAILED, error))
     }
 
-    /// Returns a client of the v2 API that uses the same members. That API accepts no token.
+    /// Like [`Self::v2`], but returns `None` if that client could not log in.
     pub(super) fn v2_client(&self, limit: Duration) -> Option<v2_client::Client> {
-        let builder = v2_client::Client::builder()
-            .tls(self.settings.tls.clone())
-            .timeout(limit)
-            .total_timeout(limit.saturating_mul(2));
-        let builder = match &self.settings.login {
-            Credentials::None => builder,
-            Credentials::Password { name, password } => builder.credentials(name, password),
-            Credentials::Token(_) => return None,
-        };
-        builder.build_sharing(Arc::clone(&self.client.members.endpoints)).ok()
+        let has_token = matches!(self.settings.login, Credentials::Token(_));
+        self.v2(limit, limit.saturating_mul(2)).ok().filter(|_| !has_token)
     }
 
     /// How long a call of this method may take.
@@ -221,8 +214,7 @@ impl Caller for Limited<'_> {
     }
 
     async fn has_v2_ttl(&self, key: &str) -> bool {
-        let Ok(v2) = self.cluster.v2() else { return false };
-        let v2 = v2.with_endpoints(Arc::clone(&self.cluster.client.members.endpoints));
+        let Ok(v2) = self.cluster.v2(self.limit, self.limit.saturating_mul(2)) else { return false };
         v2.get(key, &GetOptions::default()).await.is_ok_and(|found| found.node.expiration.is_some())
     }
 

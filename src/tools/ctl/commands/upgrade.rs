@@ -3,6 +3,7 @@
 use crate::tools::cli::upgrade::{describe, describe_finished};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, FAILED, Result};
+use crate::tools::ctl::settings::COMMAND_TIMEOUT;
 use crate::v2_client::Client;
 use crate::v3_client::Credentials;
 
@@ -38,5 +39,6 @@ async fn client(context: &Context<'_>) -> Result<Client> {
     if matches!(cluster.settings.login, Credentials::Token(_)) {
         return Err(Error::bad_args("this command needs --user instead of a token"));
     }
-    cluster.v2().map_err(failed)
+    let timeout = cluster.settings.command_timeout.unwrap_or(COMMAND_TIMEOUT);
+    cluster.v2(timeout, timeout)
 }
