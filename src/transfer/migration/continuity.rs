@@ -7,7 +7,7 @@
 //! Neither works if the etcd has passed the index by more than its history of 1,000 events while no copier could ask it.
 
 use super::etcd::{Etcd, EtcdError};
-use super::events::{Answer, CONFIRMED_SILENCE, watch};
+use super::watch::{Answer, CONFIRMED_SILENCE, watch};
 use crate::replica::Migration;
 use crate::store::{Event, Key};
 use crate::v2_client::Response;

@@ -41,6 +41,7 @@ mod left_behind;
 mod queue;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub(crate) use continuity::{SOURCE_LOST, has_lost_source};
 pub(crate) use copier::run as copy_from_etcd;
