@@ -1,6 +1,6 @@
 //! One call of a method.
 
-use super::link::Connection;
+use crate::net::bootstrap::Bootstrap;
 use crate::net::target_member::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
@@ -33,6 +33,21 @@ pub(crate) enum Kind {
     /// It only logs in, unless the client has a token. Its response is empty.
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     Login,
+}
+
+/// A connection that its user has examined, and for which a call is meant.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "server"), allow(dead_code))]
+pub(crate) struct Connection {
+    pub(super) number: u64,
+    pub(super) endpoint: reqwest::Url,
+    /// What the member had shown at that time.
+    pub(crate) bootstrap: Option<Bootstrap>,
+}
+
+impl Connection {
+    /// Why a call is not sent if its connection is no longer in use.
+    pub(crate) const ENDED: &str = "the connection has ended";
 }
 
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 //! The client stays with one member until that fails. A write that a member may have received is not sent
 //! again.
 
-use super::call::{Call, Kind, Responses, decode};
-use super::link::{Connection, Failure, Link, Unreachable};
+use super::call::{Call, Connection, Kind, Responses, decode};
+use super::link::{Failure, Link, Unreachable};
 use super::members::Members;
 use super::session::Session;
 use super::settings::{Endpoint, RetryPolicy, Settings};
@@ -78,15 +78,15 @@ impl Client {
     #[cfg(feature = "server")]
     pub(crate) async fn connect(self: &Arc<Self>) -> Result<Connection, Failures> {
         let (_, link) = self.send(&Call::new("/etcdserverpb.Auth/Authenticate", Kind::Login, &())).await?;
-        Ok(Connection { bootstrap: link.bootstrap(), link })
+        Ok(Connection { number: link.number, endpoint: link.endpoint.clone(), bootstrap: link.bootstrap() })
     }
 
     /// Ends the use of a connection, and forgets its address. Returns `false` if the user has given that address.
     #[cfg(feature = "server")]
-    pub(crate) fn avoid(&self, Connection { link, .. }: &Connection) -> bool {
-        link.leave();
-        self.members.endpoints.forget(&link.endpoint);
-        !self.members.endpoints.is_given(&link.endpoint)
+    pub(crate) fn avoid(&self, Connection { endpoint, .. }: &Connection) -> bool {
+        self.members.leave();
+        self.members.endpoints.forget(endpoint);
+        !self.members.endpoints.is_given(endpoint)
     }
 
     async fn send(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
@@ -144,7 +144,7 @@ impl Client {
             Err(_) => return Attempt::Late,
         };
 
-        if call.connection.as_ref().is_some_and(|meant| !Arc::ptr_eq(&meant.link, &link)) {
+        if call.connection.as_ref().is_some_and(|meant| meant.number != link.number) {
             let failure = Failure::NotSent(Unreachable(Connection::ENDED.to_owned()));
             return Attempt::Failed { endpoint: link.endpoint.clone(), failure, may_repeat: false };
         }

@@ -50,24 +50,13 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 pub(super) struct Link {
     pub(crate) endpoint: Url,
+    /// Counts the connections that the client has used. It is 0 before this one is chosen.
+    pub(super) number: u64,
     endpoints: Arc<Endpoints>,
     sender: SendRequest<Body>,
     is_left: AtomicBool,
     /// What the member has shown first.
     bootstrap: OnceLock<Bootstrap>,
-}
-
-/// A connection that its user has examined, and for which a call is meant.
-#[derive(Clone)]
-pub(crate) struct Connection {
-    pub(super) link: Arc<Link>,
-    /// What the member had shown at that time.
-    pub(crate) bootstrap: Option<Bootstrap>,
-}
-
-impl Connection {
-    /// Why a call is not sent if its connection is no longer in use.
-    pub(crate) const ENDED: &str = "the connection has ended";
 }
 
 /// Why a request has not reached a member.
@@ -103,7 +92,7 @@ impl Link {
             Ok(sender) => {
                 let (endpoint, endpoints) = (endpoint.clone(), Arc::clone(endpoints));
                 let (is_left, bootstrap) = (AtomicBool::new(false), OnceLock::new());
-                let link = Self { endpoint, endpoints, sender, is_left, bootstrap };
+                let link = Self { endpoint, number: 0, endpoints, sender, is_left, bootstrap };
                 let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
                 match link.send(&check, None).await {
                     // The member has responded, but belongs to another cluster.

@@ -155,7 +155,7 @@ impl Members {
             link = self.open_given().await.unwrap_or(link);
         }
         current.latest = Some(link.endpoint.clone());
-        self.connections.fetch_add(1, Ordering::SeqCst);
+        link.number = self.connections.fetch_add(1, Ordering::SeqCst) + 1;
         Ok(Arc::clone(current.link.insert(Arc::new(link))))
     }
 

@@ -13,11 +13,11 @@ mod session;
 mod settings;
 mod v2_leader;
 
+#[cfg(feature = "server")]
+pub(crate) use call::Connection;
 pub(crate) use call::{Call, Kind, Messages, Responses, decode};
 pub(crate) use client::{Client, Failures};
 pub(crate) use lease::{Caller, Lease, Lost, Registration};
-#[cfg(feature = "server")]
-pub(crate) use link::Connection;
 pub(crate) use link::{Failure, origin, uses_tls};
 pub(crate) use session::{Credentials, needs_login};
 pub(crate) use settings::{Endpoint, PAUSE, RetryPolicy, Settings, Timeouts};
