@@ -5,36 +5,36 @@ use super::error::StartError;
 use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
-use super::fleet::{addresses, description, door, newcomer, registration, restored};
+use super::fleet::{addresses, door, newcomer, registration, restored};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::force_new_cluster::{self, Order};
-use super::start::listen::{KeptPorts, listen, listen_on_bridges, listen_on_sockets};
+use super::start::listen::KeptPorts;
 use super::start::member::RecoveredMember;
+use super::start::ports::{Ports, addresses_of};
 use super::start::restore::restore_in_place;
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::start::unused_token;
 use super::start::way::Way;
 use super::start::{advertised, bootstrap, follow};
+use super::tasks::Tasks;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
 use crate::member::{ServerError, notes};
-use crate::replica::{HealingSettings, Survivors};
+use crate::replica::Survivors;
 use crate::storage::DataDir;
-use crate::system::supervisor::{self, Supervisor};
-use crate::tls::{Listener, TlsPort};
+use crate::system::supervisor::Supervisor;
+use crate::tls::Listener;
 use crate::transfer::migration;
 use crate::transport::{Transport, TransportConfig};
 use axum::Router;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -275,50 +275,6 @@ async fn check(config: &mut Config, mut warnings: Vec<String>) -> Result<TlsPort
     Ok(tls)
 }
 
-/// The sockets on which a member listens.
-struct Ports {
-    /// Includes the listeners for metrics.
-    clients: Vec<Listener>,
-    client_sockets: Vec<(UnixListener, Option<Arc<TlsPort>>)>,
-    peers: Vec<Listener>,
-    /// The addresses in `clients` that are for metrics.
-    metrics_addresses: Vec<SocketAddr>,
-    /// The addresses in `clients` that serve both HTTP and HTTPS.
-    optional_tls_addresses: Vec<SocketAddr>,
-}
-
-impl Ports {
-    /// Also writes the ports that the system has chosen into `config`.
-    async fn open(config: &mut Config, tls: &TlsPorts, kept: &mut KeptPorts) -> Result<Self, StartError> {
-        kept.begin_start();
-        let (urls, client_tls) = (config.client_sockets(), tls.clients.as_ref());
-        let like_etcd = config.is_etcd3;
-        let mut clients =
-            listen(&urls, config.client_listen_fallback, like_etcd, client_tls, "clients", kept).await?;
-        let client_sockets =
-            listen_on_sockets(&config.listen_client_sockets, client_tls, !urls.is_empty(), kept).await?;
-        let bound = addresses_of(&clients).into_iter().zip(&urls);
-        let optional_tls_addresses =
-            bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
-
-        let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
-        let mut peers = listen(urls, fallback, like_etcd, tls.members.as_ref(), "peers", kept).await?;
-        for listener in peers.iter_mut().filter(|listener| listener.tls.is_none()) {
-            listener.tls.clone_from(&tls.secret);
-        }
-        config.set_ports(&addresses_of(&clients), &addresses_of(&peers));
-
-        if let Some(first) = config.listen_client_urls.first() {
-            clients.extend(listen_on_bridges(&config.container_bridges, first, client_tls, kept).await?);
-        }
-        let metrics =
-            listen(&config.listen_metrics_urls, false, like_etcd, client_tls, "metrics", kept).await?;
-        let metrics_addresses = addresses_of(&metrics);
-        clients.extend(metrics);
-        Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })
-    }
-}
-
 /// Another process may change the directory until this one has its lock, so the choice comes second.
 fn lock_and_choose(config: &Config) -> Result<(Way, Option<DataDir>), StartError> {
     let dir = DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?;
@@ -399,81 +355,6 @@ async fn hold(_lock: impl Send) {
     std::future::pending::<()>().await;
 }
 
-/// The tasks of a member on the runtime of its program, and the signal that ends them.
-struct Tasks<'a> {
-    set: &'a mut JoinSet<()>,
-    stop: watch::Sender<bool>,
-}
-
-impl Tasks<'_> {
-    /// Completes when the member stops, or when its start has failed.
-    fn stopped(&self) -> impl Future<Output = ()> + use<> {
-        let mut stop = self.stop.subscribe();
-        async move {
-            let _ = stop.wait_for(|stop| *stop).await;
-        }
-    }
-
-    /// Starts a task that follows the signal itself.
-    fn start(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.set.spawn(supervisor::task("server", task));
-    }
-
-    fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        let stopped = self.stopped();
-        self.start(async move {
-            tokio::select! {
-                () = task => {}
-                () = stopped => {}
-            }
-        });
-    }
-
-    /// Takes the `first` settings if they need the size of a token. Otherwise, returns them.
-    fn configure_restored(
-        &mut self,
-        config: &Config,
-        handle: &Handle,
-        first: Option<HealingSettings>,
-        is_restored: bool,
-    ) -> Option<HealingSettings> {
-        let (Some(settings), Some(service)) = (first, config.discovery_service()) else { return first };
-        // The members of a restore with a list keep their number.
-        if !is_restored || settings.size.is_some() || handle.summary().members.len() > 1 {
-            return first;
-        }
-        self.spawn_until_stopped(restored::configure(service, handle.clone(), settings));
-        None
-    }
-
-    /// Announces this member, and keeps its entry right. The result says whether the cluster knows it.
-    ///
-    /// `departing` ends the task, which would contradict a member that says that it stops.
-    fn keep_described(
-        &mut self,
-        config: &Config,
-        handle: &Handle,
-        first_settings: Option<HealingSettings>,
-        departing: CancellationToken,
-    ) -> watch::Receiver<bool> {
-        let (sender, announced) = watch::channel(false);
-        let described = description::keep_described(config.clone(), handle.clone(), first_settings, sender);
-        self.spawn_until_stopped(async move {
-            departing.run_until_cancelled(Box::pin(described)).await;
-        });
-        announced
-    }
-
-    /// Clients only leave a member whose port is closed. The request for the removal is still answered.
-    fn close_ports_after_end(&mut self, handle: &Handle) {
-        let (member, stop) = (handle.clone(), self.stop.clone());
-        self.spawn_until_stopped(async move {
-            member.ended().await;
-            stop.send_replace(true);
-        });
-    }
-}
-
 fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConfig {
     let mut transport =
         TransportConfig::new(tls.members.clone(), tls.secret_for_calls.clone(), config.election_timeout);
@@ -523,10 +404,6 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
         shutdown_grace: DRAIN_TIMEOUT,
         ..frontend::ServeConfig::default()
     }
-}
-
-fn addresses_of(listeners: &[Listener]) -> Vec<SocketAddr> {
-    listeners.iter().filter_map(|listener| listener.socket.local_addr().ok()).collect()
 }
 
 fn texts(urls: &[HttpUrl]) -> Vec<String> {

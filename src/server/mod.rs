@@ -16,6 +16,7 @@ mod recover;
 pub(crate) mod relay;
 mod running;
 mod start;
+mod tasks;
 mod tls;
 mod wiring;
 

@@ -11,6 +11,7 @@ pub(crate) mod listen;
 pub(crate) mod member;
 pub(super) mod numbers;
 pub(super) mod peer_client;
+pub(super) mod ports;
 pub(super) mod quota;
 pub(crate) mod restore;
 mod resume;

@@ -1,0 +1,85 @@
+//! The background tasks of a member.
+
+use super::config::Config;
+use super::fleet::{description, restored};
+use crate::member::handle::Handle;
+use crate::replica::HealingSettings;
+use crate::system::supervisor;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// The tasks of a member on the runtime of its program, and the signal that ends them.
+pub(super) struct Tasks<'a> {
+    pub set: &'a mut JoinSet<()>,
+    pub stop: watch::Sender<bool>,
+}
+
+impl Tasks<'_> {
+    /// Completes when the member stops, or when its start has failed.
+    pub(super) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stop = self.stop.subscribe();
+        async move {
+            let _ = stop.wait_for(|stop| *stop).await;
+        }
+    }
+
+    /// Starts a task that follows the signal itself.
+    pub(super) fn start(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.set.spawn(supervisor::task("server", task));
+    }
+
+    pub(super) fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopped = self.stopped();
+        self.start(async move {
+            tokio::select! {
+                () = task => {}
+                () = stopped => {}
+            }
+        });
+    }
+
+    /// Takes the `first` settings if they need the size of a token. Otherwise, returns them.
+    pub(super) fn configure_restored(
+        &mut self,
+        config: &Config,
+        handle: &Handle,
+        first: Option<HealingSettings>,
+        is_restored: bool,
+    ) -> Option<HealingSettings> {
+        let (Some(settings), Some(service)) = (first, config.discovery_service()) else { return first };
+        // The members of a restore with a list keep their number.
+        if !is_restored || settings.size.is_some() || handle.summary().members.len() > 1 {
+            return first;
+        }
+        self.spawn_until_stopped(restored::configure(service, handle.clone(), settings));
+        None
+    }
+
+    /// Announces this member, and keeps its entry right. The result says whether the cluster knows it.
+    ///
+    /// `departing` ends the task, which would contradict a member that says that it stops.
+    pub(super) fn keep_described(
+        &mut self,
+        config: &Config,
+        handle: &Handle,
+        first_settings: Option<HealingSettings>,
+        departing: CancellationToken,
+    ) -> watch::Receiver<bool> {
+        let (sender, announced) = watch::channel(false);
+        let described = description::keep_described(config.clone(), handle.clone(), first_settings, sender);
+        self.spawn_until_stopped(async move {
+            departing.run_until_cancelled(Box::pin(described)).await;
+        });
+        announced
+    }
+
+    /// Clients only leave a member whose port is closed. The request for the removal is still answered.
+    pub(super) fn close_ports_after_end(&mut self, handle: &Handle) {
+        let (member, stop) = (handle.clone(), self.stop.clone());
+        self.spawn_until_stopped(async move {
+            member.ended().await;
+            stop.send_replace(true);
+        });
+    }
+}
