@@ -23,15 +23,18 @@ use super::tasks::Tasks;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
+use crate::member::core::input::DriverInput;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
+use crate::member::peers::connections::Peers;
+use crate::member::peers::inbox::MemberInbox;
 use crate::member::{ServerError, notes};
-use crate::replica::Survivors;
-use crate::storage::DataDir;
+use crate::replica::{HealingSettings, Survivors};
+use crate::storage::{DataDir, Identity};
 use crate::system::supervisor::Supervisor;
-use crate::tls::Listener;
+use crate::tls::{Listener, Tunnel};
 use crate::transfer::migration;
-use crate::transport::{Transport, TransportConfig};
+use crate::transport::{PeerIdentity, Transport, TransportConfig};
 use axum::Router;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +95,6 @@ impl Server {
     ) -> Result<Self, StartError> {
         follow::prepare(&config, machine)?;
         let tls = check(&mut config, warnings).await?;
-        let is_full = purpose == Purpose::Forward;
         let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
 
         // Listen first: a port in use is the most common mistake, and must be noticed before the
@@ -106,109 +108,249 @@ impl Server {
             _ => lock_and_choose(&config)?,
         };
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
+        let tasks = Tasks { set: http, stop: watch::Sender::new(false) };
+        let mut launch = Launch { config, tls, machine, purpose, phase, core, tasks };
 
         // The rest of the start may wait for long, so the client port answers health checks already.
-        let forwarder = is_full.then(|| Forwarder::new(machine, &config, &tls));
+        let (serving, peer_listeners) = launch.serve_clients(ports, &way, locked.is_none());
+        let agent = Agent::new(machine, &launch.config, &launch.tls);
+        let (data_dir, member) =
+            launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
+        launch.report_leftovers(&serving.handle, has_flag)?;
+        let origin = Origin::of(&launch.config, &data_dir)?;
+        let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &origin)?;
+
+        let identity = member.identity.clone();
+        let StartedMember { identity: peer_identity, inbox, driver, linger, peers, threads } =
+            StartedMember::start(&launch.config, member, &data_dir, core_runtime, &serving.handle)?;
+        peers.start(launch.start_transport(
+            &serving,
+            &data_dir,
+            peer_listeners,
+            routes,
+            peer_identity,
+            inbox,
+        )?);
+        peers.set_hints(addresses::initial_cluster(&launch.config, &serving.handle.summary().members));
+        let signals = launch.start_tasks(&serving.handle, identity, origin, agent, &peers, &driver);
+
+        let Launch { config, tls, tasks, .. } = launch;
+        Ok(Self {
+            client_urls: config.advertise_client_urls.clone(),
+            description: config.description(),
+            transfer_timeout: config.election_timeout.max(TRANSFER_TIMEOUT_MIN),
+            config: Box::new(config),
+            handle: serving.handle,
+            announced: signals.announced,
+            departing: signals.departing,
+            #[cfg(feature = "server")]
+            crowded_out: signals.crowded_out,
+            driver,
+            peers,
+            linger: Some(linger),
+            http: std::mem::take(tasks.set),
+            front: serving.front,
+            releases: Releases::default(),
+            span: tracing::Span::current(),
+            stop_http: tasks.stop,
+            threads,
+            data_dir: Some(data_dir),
+            tls,
+            #[cfg(feature = "v3")]
+            v3: serving.v3,
+        })
+    }
+}
+
+/// What all phases of a start share. Its methods are the phases, in their order.
+struct Launch<'a> {
+    config: Config,
+    tls: TlsPorts,
+    machine: &'a SharedMachine,
+    purpose: Purpose,
+    phase: watch::Sender<String>,
+    /// The runtime of the core thread.
+    core: tokio::runtime::Handle,
+    tasks: Tasks<'a>,
+}
+
+/// The client port, which serves before the member runs.
+struct Serving {
+    handle: Handle,
+    front: frontend::Front,
+    #[cfg(feature = "v3")]
+    v3: frontend::InProcess,
+    /// Serves the clients while the cluster is full.
+    forwarder: Option<Arc<Forwarder>>,
+    /// Gets the clients that forwarders pass to the peer port.
+    tunnels: mpsc::Sender<Tunnel>,
+}
+
+/// How the data of a member began, as far as self-healing depends on it.
+struct Origin {
+    is_founder: bool,
+    is_restored: bool,
+    first_settings: Option<HealingSettings>,
+}
+
+impl Origin {
+    fn of(config: &Config, dir: &DataDir) -> Result<Self, StartError> {
+        let is_founder = notes::is_founded_by_token(dir)?;
+        let is_restored = restored::is_restored_for_fleet(config, dir)?;
+        Ok(Self {
+            is_founder,
+            is_restored,
+            first_settings: config.first_healing_settings(is_founder || is_restored),
+        })
+    }
+}
+
+/// The signals between a server and its background tasks.
+struct Signals {
+    announced: watch::Receiver<bool>,
+    departing: CancellationToken,
+    #[cfg(feature = "server")]
+    crowded_out: CancellationToken,
+}
+
+impl Launch<'_> {
+    /// Also returns the listeners for other members.
+    fn serve_clients(&mut self, ports: Ports, way: &Way, takes_over: bool) -> (Serving, Vec<Listener>) {
+        let Self { config, tls, tasks, .. } = self;
+        let forwarder = (self.purpose == Purpose::Forward).then(|| Forwarder::new(self.machine, config, tls));
         let serve_config = frontend::ServeConfig {
             diversion: forwarder.clone().map(|forwarder| forwarder as _),
             metrics_addresses: ports.metrics_addresses,
             optional_tls_addresses: ports.optional_tls_addresses,
-            takes_over: locked.is_none(),
-            core_runtime: Some(core.clone()),
-            ..serve_config(&config, &tls)
+            takes_over,
+            core_runtime: Some(self.core.clone()),
+            ..serve_config(config, tls)
         };
         let is_founding = matches!(way, Way::Found | Way::Seek)
             && !config.joins_listed_members()
             && config.bootstrap().is_ok();
-        let handle = Handle::starting(phase.subscribe(), is_founding);
+        let handle = Handle::starting(self.phase.subscribe(), is_founding);
         #[cfg(feature = "v3")]
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
         let front = frontend::Front::new(handle.clone(), serve_config);
-        let mut tasks = Tasks { set: http, stop: watch::Sender::new(false) };
+
         let (for_clients, for_peers) = (addresses_of(&ports.clients), addresses_of(&ports.peers));
         tasks.spawn_until_stopped(advertised::check(config.clone(), for_clients, for_peers));
-        let (to_front, tunnels) = mpsc::channel(TUNNELS_QUEUED_MAX);
-        tasks.start(front.serve(ports.clients, ports.client_sockets, tunnels, tasks.stopped()));
+        let (tunnels, arrivals) = mpsc::channel(TUNNELS_QUEUED_MAX);
+        tasks.start(front.serve(ports.clients, ports.client_sockets, arrivals, tasks.stopped()));
         tasks.spawn_until_stopped(tls.clone().follow_files());
+        let serving = Serving {
+            handle,
+            front,
+            #[cfg(feature = "v3")]
+            v3,
+            forwarder,
+            tunnels,
+        };
+        (serving, ports.peers)
+    }
 
-        let agent = Agent::new(machine, &config, &tls);
-        let is_newcomer = config.can_join_by_itself() && (way == Way::Seek || is_full);
-        let answering = is_newcomer.then(|| newcomer::serve(machine, &config, &ports.peers)).transpose()?;
-        if let Some((forwarder, agent)) = forwarder.zip(agent.as_ref()) {
+    /// Waits for a place if the cluster is full, and opens or creates the data of the member.
+    async fn get_data(
+        &mut self,
+        way: Way,
+        locked: Option<DataDir>,
+        serving: &Serving,
+        peer_listeners: &[Listener],
+        agent: Option<&Agent>,
+    ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
+        let Self { config, tls, phase, tasks, purpose, .. } = self;
+        let is_newcomer = config.can_join_by_itself() && (way == Way::Seek || *purpose == Purpose::Forward);
+        let _answering =
+            is_newcomer.then(|| newcomer::serve(self.machine, config, peer_listeners)).transpose()?;
+        if let Some((forwarder, agent)) = serving.forwarder.clone().zip(agent) {
             follow::finish(&config.data_dir())?;
-            let until_served = forwarder.await_place(agent, handle.clone(), &phase).await?;
+            let until_served = forwarder.await_place(agent, serving.handle.clone(), phase).await?;
             tasks.spawn_until_stopped(until_served);
         }
-        let opening = Opening {
-            config: &config,
-            purpose,
-            locked,
-            peer_listeners: &ports.peers,
-            tls: &tls,
-            agent: agent.as_ref(),
-            phase: &phase,
-        };
-        let (data_dir, member) = open_data(way, opening, &mut tasks).await?;
-        drop(answering);
-        let lost_writes = follow::finish(&config.data_dir())?;
+        let opening = Opening { config, purpose: purpose.clone(), locked, peer_listeners, tls, agent, phase };
+        open_data(way, opening, tasks).await
+    }
+
+    /// Lets the status name a flag or old data that the operator should remove.
+    fn report_leftovers(&mut self, handle: &Handle, has_flag: bool) -> Result<(), StartError> {
+        let lost_writes = follow::finish(&self.config.data_dir())?;
         handle.set_leftovers(Leftovers { has_flag, lost_writes });
-        tasks.spawn_until_stopped(follow::forget_deleted(config.data_dir(), handle.clone()));
+        self.tasks.spawn_until_stopped(follow::forget_deleted(self.config.data_dir(), handle.clone()));
+        Ok(())
+    }
+
+    /// The routes of the peer port that are not part of the transport.
+    #[cfg_attr(
+        not(feature = "server"),
+        allow(unused_variables, clippy::unnecessary_wraps, reason = "only the program takes over")
+    )]
+    fn peer_routes(
+        &self,
+        handle: &Handle,
+        dir: &Arc<DataDir>,
+        member: &RecoveredMember,
+        origin: &Origin,
+    ) -> Result<Router, StartError> {
         let routes = Router::new();
         #[cfg(feature = "server")]
-        let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
-        let is_founder = notes::is_founded_by_token(&data_dir)?;
-        let is_restored = restored::is_restored_for_fleet(&config, &data_dir)?;
-        let first_settings = config.first_healing_settings(is_founder || is_restored);
-        let (identity, founder) =
-            (member.identity.clone(), Founder::of_member(&config, &member.recovered.state));
-        let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
+        let routes = routes.merge(takeover::routes(dir, handle.clone())?);
+        let founder = Founder::of_member(&self.config, &member.recovered.state);
+        let door = door::routes(handle.clone(), &self.config, founder, origin.first_settings.is_some());
+        Ok(routes.merge(peer_routes::routes(handle.clone())).merge(door))
+    }
 
-        // The connections to the other members run on the core thread, beside the driver.
-        let routes = routes.merge(peer_routes::routes(handle.clone())).merge(door::routes(
-            handle.clone(),
-            &config,
-            founder,
-            first_settings.is_some(),
-        ));
-        let questions = peer_routes::questions(front.clone(), tokio::runtime::Handle::current());
-        let transport = {
-            let _core = core.enter();
-            let listeners = register_listeners(ports.peers).map_err(StartError::Thread)?;
-            let transport_config = TransportConfig {
-                tunnels: config.accepts_tunnels().then_some(to_front),
-                ..transport_config(&config, &tls)
-            };
+    /// The connections to the other members run on the core thread, beside the driver.
+    #[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
+    fn start_transport(
+        &self,
+        serving: &Serving,
+        dir: &DataDir,
+        listeners: Vec<Listener>,
+        routes: Router,
+        identity: PeerIdentity,
+        inbox: MemberInbox,
+    ) -> Result<Transport, StartError> {
+        let questions = peer_routes::questions(serving.front.clone(), tokio::runtime::Handle::current());
+        let _core = self.core.enter();
+        let listeners = register_listeners(listeners).map_err(StartError::Thread)?;
+        let config = TransportConfig {
+            tunnels: self.config.accepts_tunnels().then(|| serving.tunnels.clone()),
             #[cfg(feature = "server")]
-            let transport_config = TransportConfig {
-                retired_incarnations: takeover::retired_incarnations(&data_dir)?,
-                ..transport_config
-            };
-            Transport::start(
-                started.identity,
-                listeners,
-                Arc::new(started.inbox),
-                routes,
-                questions,
-                transport_config,
-            )
+            retired_incarnations: takeover::retired_incarnations(dir)?,
+            ..transport_config(&self.config, &self.tls)
         };
-        started.peers.start(transport);
-        started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
+        Ok(Transport::start(identity, listeners, Arc::new(inbox), routes, questions, config))
+    }
 
-        // These tasks may need a leader, so the start does not wait for them.
-        if machine.lock().has_served() {
+    /// These tasks may need a leader, so the start does not wait for them.
+    fn start_tasks(
+        &mut self,
+        handle: &Handle,
+        identity: Identity,
+        Origin { is_founder, is_restored, first_settings }: Origin,
+        agent: Option<Agent>,
+        peers: &Peers,
+        driver: &mpsc::Sender<DriverInput>,
+    ) -> Signals {
+        let Self { config, tasks, .. } = self;
+        if self.machine.lock().has_served() {
             handle.end_probation();
         }
+
+        // The entry of this member, and the token.
         let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
         let uses_token = is_founder || (is_restored && first_settings.is_some());
-        let first_settings = tasks.configure_restored(&config, &handle, first_settings, is_restored);
-        let announced = tasks.keep_described(&config, &handle, first_settings, departing.clone());
+        let first_settings = tasks.configure_restored(config, handle, first_settings, is_restored);
+        let announced = tasks.keep_described(config, handle, first_settings, departing.clone());
         let report = unused_token::report(config.clone(), uses_token, handle.clone(), announced.clone());
         tasks.spawn_until_stopped(report);
-        let (introduction, introduced) = watch::channel(Vec::new());
         if let Some(service) = config.discovery_service() {
             tasks.spawn_until_stopped(registration::keep_registered(service, handle.clone()));
         }
+
+        // Its place in the cluster.
+        let (introduction, introduced) = watch::channel(Vec::new());
         if let Some(agent) = agent {
             let (handle, departing, crowded_out) = (handle.clone(), departing.clone(), crowded_out.clone());
             tasks.spawn_until_stopped(async move {
@@ -219,43 +361,15 @@ impl Server {
             });
         }
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
-        tasks.close_ports_after_end(&handle);
-        let (client_urls, description) = (config.advertise_client_urls.clone(), config.description());
-        let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
-        let (peers, driver) = (started.peers.clone(), started.driver.clone());
-        tasks.start(addresses::find_members(
-            config.clone(),
-            handle.clone(),
-            peers,
-            driver,
-            introduced,
-            tasks.stop.subscribe(),
-        ));
-
-        Ok(Self {
-            config: Box::new(config),
-            handle,
-            client_urls,
+        tasks.close_ports_after_end(handle);
+        let (peers, driver, stop) = (peers.clone(), driver.clone(), tasks.stop.subscribe());
+        tasks.start(addresses::find_members(config.clone(), handle.clone(), peers, driver, introduced, stop));
+        Signals {
             announced,
-            description,
             departing,
             #[cfg(feature = "server")]
             crowded_out,
-            driver: started.driver,
-            peers: started.peers,
-            linger: Some(started.linger),
-            http: std::mem::take(tasks.set),
-            front,
-            releases: Releases::default(),
-            span: tracing::Span::current(),
-            stop_http: tasks.stop,
-            threads: started.threads,
-            data_dir: Some(data_dir),
-            tls,
-            transfer_timeout,
-            #[cfg(feature = "v3")]
-            v3,
-        })
+        }
     }
 }
 
