@@ -235,7 +235,7 @@ def closed(ctx):
     expect_keys([other.start()], [KEY])
 
 
-def go_back(ctx, machines):
+def go_back(ctx, machines, without_old_data=()):
     """Follows the manual after the recovered member is lost. Returns the next survivor."""
     for machine in machines:
         wait_for(lambda m=machine: ASIDE in ctx.run(ctx.programs["quorate"], "recover", m.data).stderr, "the way back is named")
@@ -244,6 +244,10 @@ def go_back(ctx, machines):
         [commands] = blocks("If the recovered member is lost")
         done = ctx.run("bash", "-ec", commands.replace("/var/lib/quorate", str(machine.data)))
         expect_equal(done.returncode, 0, f"the exit code of the manual's commands ({done.stderr})")
+    for machine in without_old_data:
+        machine.kill()
+        (machine.data / "member/notes/superseded").unlink(missing_ok=True)
+        machine.start()
     return named_survivor(ctx, [machine.start() for machine in machines])
 
 
@@ -261,6 +265,26 @@ def dies_early(ctx):
     wait_for_status(ctx, others[0], "If the recovered member is lost")
     recover(ctx, go_back(ctx, others))
     expect_keys(others, [KEY])
+
+
+@check("recovered-member-dies-beside-an-empty-machine", timeout=400, needs=[BRIDGE], slow=True)
+def dies_beside_an_empty_machine(ctx):
+    """The empty machine has got the proof of the recovery, but none of its data."""
+    listed = ",".join(f"n{number}=http://{Hosts.address(number)}:{SecretFleet.PEER_PORT}" for number in (1, 2, 3))
+    fleet = fleet_of(ctx, 2, discovery=("-initial-cluster", listed))
+    fill(ctx, fleet.machines[0], 4)
+    survivor = lose(fleet, fleet.machines[:2])
+    others = [machine for machine in fleet.running if machine is not survivor]
+    empty = fleet.switch_on(wipe(fleet.machines[0]))
+    limit_rate(fleet, survivor, "1mbit")
+    recover(ctx, survivor)
+    wait_for(lambda: all((machine.data / ASIDE / "member/notes/followed").exists() for machine in others), "the others are admitted")
+    wait_for(lambda: (empty.data / "member/notes/recoveries").exists(), "the empty machine has the proof")
+    fleet.switch_off(survivor, kills=True)
+    wait_for_status(ctx, others[0], "If the recovered member is lost")
+    recover(ctx, go_back(ctx, others, without_old_data=[empty]))
+    expect_keys([*others, empty], [KEY])
+    expect_equal([machine.name for machine in others if (machine.data / "before-recovery-3").exists()], [], "those who went round")
 
 
 def rehearse(ctx, keeps_url):

@@ -92,6 +92,11 @@ impl RecoveryWatch {
         saved.own.retain(|recovery| !precedes(recovery, |id| node.state().removed.contains(id)));
         saved.own.drain(..saved.own.len().saturating_sub(RECOVERIES_MAX));
         effects.recoveries |= saved.own.len() != count;
+        // A member without the recovered data fetches the proofs again. If that data is lost, they must not keep
+        // an operator from going back to the old data.
+        if node.log().last_position().index == 0 {
+            effects.recoveries |= !std::mem::take(&mut saved.proofs).is_empty();
+        }
         self.saved = saved;
     }
 
