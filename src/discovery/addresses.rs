@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Upper bound of the URLs that members without a leader collect: an old and a new one for each member.
 const URLS_MAX: usize = 128;
 
-/// Updates the registration of this member if its name or peer URLs have changed. Returns the registered
+/// Updates the registration of this member if its peer URLs have changed. Returns the registered
 /// peer URLs by member id.
 ///
 /// Only founders have registrations. So a member that has `moved_in` a cluster also adds its URLs to the
@@ -23,10 +23,9 @@ pub async fn exchange_addresses(
     request: &DiscoveryRequest,
     moved_in: Option<u64>,
 ) -> Result<BTreeMap<u64, Vec<String>>, DiscoveryError> {
-    let value = registration_value(&request.name, &request.peer_urls);
     let mut service = Registrar::new(&request.service, Timing::default())?;
     let (registry, _) = service.registry().await?;
-    if registry.is_outdated(request.member_id, &value) {
+    if let Some(value) = registry.updated_value(request.member_id, &request.peer_urls) {
         service.update(request.member_id, &value).await?;
         tracing::info!(url = registry.url, %value, "discovery: updated the address of this member");
     }

@@ -162,15 +162,18 @@ impl DiscoveryError {
             ),
             Self::DuplicateId { id, theirs, ours } => format!(
                 "discovery: found duplicate id {id:x}: it is registered as {theirs:?}, but this member is {ours:?}; \
-                 start this member with the registered name and peer URLs, or use a new discovery URL"
+                 start this member with the registered name and peer URLs, or use a new discovery URL. If its data \
+                 directory is a copy, empty it"
             ),
             Self::DuplicateName { name, id, ours, their_id, theirs } => format!(
                 "discovery: found duplicate name {name:?}: {theirs:?} is registered as {their_id}, and this member is \
-                 {ours:?} ({id:x}); give each member a unique {}, and if both are registered, use a new discovery URL",
+                 {ours:?} ({id:x}); give each member a unique {}. If that was this machine, start it with its earlier \
+                 address and data directory, or give all machines a new token",
                 audience.name(Setting::Name)
             ),
             Self::DuplicateUrl { peer_url, theirs, ours } => format!(
-                "discovery: {peer_url} belongs to {theirs:?}, and this member is {ours:?}; correct its {}",
+                "discovery: {peer_url} belongs to {theirs:?}, and this member is {ours:?}; correct its {}. If that \
+                 machine has left the address, give all machines a new token",
                 audience.name(Setting::InitialAdvertisePeerUrls)
             ),
             Self::Collision { url, first, second, what } => format!(

@@ -1,8 +1,9 @@
 //! Registers the local member and waits for the others.
 
 use super::error::DiscoveryError;
+use super::founder::{Founder, Step};
 use super::registrar::Registrar;
-use super::registry::{FoundMember, LocalMember, Progress, registration_value};
+use super::registry::{FoundMember, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
 use std::collections::BTreeMap;
@@ -36,66 +37,121 @@ pub struct DiscoveryRequest {
 /// # Errors
 /// See [`DiscoveryError`]. Retrying does not help.
 pub async fn join(request: &DiscoveryRequest) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-    found(request, || ()).await
+    found(request, None, || ()).await.map(|(_, members)| members)
 }
 
-/// Like [`join`]. Calls `on_registered` whenever the service has shown the registration of this member.
+/// Like [`join`], for a machine whose data directory may have a `stored_id`. Also returns the ID that it has got.
+/// Calls `on_waiting` whenever the service has shown that this machine waits there.
 pub(crate) async fn found(
     request: &DiscoveryRequest,
-    on_registered: impl Fn(),
-) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-    join_with(request, Timing::default(), on_registered).await
+    stored_id: Option<u64>,
+    on_waiting: impl Fn(),
+) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+    join_with(request, stored_id, Timing::default(), on_waiting).await
 }
 
 /// Interval at which a waiting member logs the number of missing members.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// A machine in the waiting room reads it this many times in each poll interval. The bootstrap waits for that.
+const ROOM_POLLS: u32 = 4;
+
 /// Each iteration reads the registrations and then decides the next step. A restarted member
 /// therefore continues at the right step.
 pub(super) async fn join_with(
     request: &DiscoveryRequest,
+    stored_id: Option<u64>,
     timing: Timing,
-    on_registered: impl Fn(),
-) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-    let value = registration_value(&request.name, &request.peer_urls);
-    let local = LocalMember { id: request.member_id, name: &request.name, value: &value };
+    on_waiting: impl Fn(),
+) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+    let (name, value) = (request.name.clone(), registration_value(&request.name, &request.peer_urls));
+    let mut founder = Founder { name, value, derived_id: request.member_id, stored_id, has_entered: false };
     let mut service = Registrar::new(&request.service, timing)?;
     let place = if matches!(request.service, DiscoveryService::V2 { .. }) { "URL" } else { "service" };
-    let mut logged: Option<(usize, Instant)> = None;
+    let (mut logged, mut uses_room) = (None::<(usize, Instant)>, stored_id.is_some());
     request.phase.send_replace("waiting for the discovery service".to_owned());
     loop {
         let (registry, index) = service.registry().await?;
         let (url, size) = (&registry.url, registry.size);
-        match registry.progress(local)? {
-            Progress::NotRegistered => {
-                if service.register(local.id, &value).await? {
-                    tracing::info!(%url, size, %value, "discovery: registered as {:x}", local.id);
-                    crash_point!("discover.registered");
-                } else {
-                    // The key was created after the registry was read: by an earlier request of this
-                    // member whose response was lost, or by another member with this ID. The next
-                    // iteration distinguishes the two cases.
-                    tracing::warn!(%url, "discovery: {:x} is already registered; reading the registrations again", local.id);
-                    sleep(timing.poll_interval).await;
+        let mut room = None;
+        if let Some(rooms) = service.rooms().filter(|_| uses_room) {
+            room = unless_refused(rooms.room().await, &mut uses_room)?;
+        }
+        let (room, room_index) = room.unzip();
+
+        match founder.next_step(&registry, room.as_ref(), service.takes_stored_ids())? {
+            Step::Register(machines) => {
+                register(&mut service, url, machines, timing).await?;
+                crash_point!("discover.registered");
+            }
+            Step::WriteRoom(room) => {
+                let rooms = service.rooms().expect("this machine has read the room");
+                let written = rooms.replace_room(&room, room_index.flatten()).await;
+                if unless_refused(written, &mut uses_room)? == Some(false) {
+                    // Machines that start together would otherwise collide again.
+                    sleep((timing.poll_interval / ROOM_POLLS).mul_f64(rand::random())).await;
                 }
             }
-            Progress::Waiting { registered } => {
-                on_registered();
-                let missing = size - registered;
+            Step::Wait { present, is_in_room } => {
+                on_waiting();
+                let missing = size.saturating_sub(present).max(1);
                 request
                     .phase
                     .send_replace(format!("waiting for {missing} more members at the discovery {place}"));
-                if logged.is_none_or(|(count, at)| count != registered || at.elapsed() >= LOG_INTERVAL) {
-                    tracing::info!(%url, registered, size, "discovery: waiting for {missing} more members");
-                    logged = Some((registered, Instant::now()));
+                // The room fills anew after each expiry, which is no news.
+                if logged.is_none_or(|(count, at)| count < present || at.elapsed() >= LOG_INTERVAL) {
+                    tracing::info!(%url, registered = present, size, "discovery: waiting for {missing} more members");
+                    logged = Some((present, Instant::now()));
                 }
-                service.wait_for_change(index).await;
+                if is_in_room {
+                    sleep(timing.poll_interval / ROOM_POLLS).await;
+                } else {
+                    service.wait_for_change(index).await;
+                }
             }
-            Progress::Complete(members) => {
+            Step::Start(id, members) => {
                 tracing::info!(%url, size, "discovery: the cluster is complete");
                 crash_point!("discover.found");
-                return Ok(members);
+                return Ok((id, members));
             }
         }
+    }
+}
+
+async fn register(
+    service: &mut Registrar,
+    url: &str,
+    machines: Vec<(u64, String)>,
+    timing: Timing,
+) -> Result<(), DiscoveryError> {
+    let mut has_created = false;
+    for (id, value) in machines {
+        if service.register(id, &value).await? {
+            tracing::info!(%url, %value, "discovery: registered as {id:x}");
+            has_created = true;
+        }
+    }
+    if !has_created {
+        // Another machine was faster, or the response to an earlier request was lost. The next read shows which.
+        sleep(timing.poll_interval / ROOM_POLLS).await;
+    }
+    Ok(())
+}
+
+/// A machine registers at once if it may not use the waiting room, for example for lack of a permission.
+fn unless_refused<T>(
+    result: Result<T, DiscoveryError>,
+    uses_room: &mut bool,
+) -> Result<Option<T>, DiscoveryError> {
+    match result {
+        Err(DiscoveryError::Refused { reason, .. }) => {
+            tracing::warn!(
+                reason,
+                "discovery: cannot use the waiting room, so this machine keeps its place if it vanishes"
+            );
+            *uses_room = false;
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }

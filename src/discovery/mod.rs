@@ -10,12 +10,17 @@
 //! keys are `/_etcd/registry/<token>/_config/size` and `/_etcd/registry/<token>/members/<id>`, with the
 //! same values.
 //!
+//! At a Quorate, machines first wait for each other in a `waiting_room`, so that one that vanishes keeps no
+//! place. There, and with v3 discovery, the ID of a member is the fingerprint of a key that its data directory has
+//! stored before. So only that directory has the place, and it can prove that at any address. Elsewhere, the ID is
+//! derived from the peer URLs, as in etcd.
+//!
 //! Invariants:
 //! - All successful calls of [`join`] with the same URL return the same members.
 //! - A member does not register if the cluster is full or if another member has registered its
 //!   name.
 //! - [`join`] can be interrupted at any point and called again. A member recognizes its own
-//!   registration by its ID and value, and never overwrites the registration of another member.
+//!   registration by its stored ID, or by its derived ID and its value, and never overwrites the registration of another member.
 //! - The size of each response and the time until the first response are limited. The time until
 //!   the other members have registered is not limited.
 //!
@@ -27,6 +32,7 @@
 mod addresses;
 pub(crate) mod dns;
 mod error;
+mod founder;
 mod join;
 mod redact;
 mod registrar;
@@ -36,9 +42,12 @@ mod running;
 mod service;
 mod settings;
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod tests;
 #[cfg(feature = "v3")]
 mod v3;
+mod waiting_room;
 
 pub use addresses::exchange_addresses;
 pub use error::DiscoveryError;
@@ -49,3 +58,4 @@ pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
 pub(crate) use running::{RunningCluster, await_token, read_size, read_token, register_cluster};
 pub use settings::{DiscoveryService, V3Settings};
+pub(crate) use waiting_room::{ROOM_HEADER, ROOM_SUFFIX, ROOM_TTL_SECONDS};

@@ -50,6 +50,24 @@ impl Registrar {
         }
     }
 
+    /// Whether a new registration may have a stored ID. Valid after [`Self::registry`].
+    pub(super) fn takes_stored_ids(&self) -> bool {
+        match self {
+            Self::V2(service) => service.has_rooms(),
+            #[cfg(feature = "v3")]
+            Self::V3(_) => true,
+        }
+    }
+
+    /// The client for the waiting room, if the service has one. Valid after [`Self::registry`].
+    pub(super) fn rooms(&mut self) -> Option<&mut Service> {
+        match self {
+            Self::V2(service) => service.has_rooms().then_some(service),
+            #[cfg(feature = "v3")]
+            Self::V3(_) => None,
+        }
+    }
+
     /// Completes a token with its size, unless it has one.
     pub(super) async fn create_size(&mut self, size: usize) -> Result<(), DiscoveryError> {
         match self {

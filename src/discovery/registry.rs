@@ -69,6 +69,8 @@ pub(super) struct LocalMember<'a> {
     pub(super) name: &'a str,
     /// The value of its registration.
     pub(super) value: &'a str,
+    /// Whether its data directory has stored the ID. Then a registration with this ID is its own, whatever its value.
+    pub(super) is_stored: bool,
 }
 
 /// State of the local member's registration.
@@ -106,11 +108,10 @@ impl Registry {
     /// Returns the cluster to which the token belongs, unless it still lacks founders. `cluster_id` derives
     /// the id of a cluster from those of its founders.
     pub(super) fn owner(&self, cluster_id: fn(&[u64]) -> u64) -> Option<TokenOwner> {
-        let nobody = LocalMember { id: 0, name: "", value: "" };
         let (id, founders) = if let Some(id) = self.claimant() {
             (id, BTreeMap::new())
         } else {
-            let founders = self.members(self.founders(), nobody).ok().filter(|all| all.len() == self.size)?;
+            let founders = self.members().ok().filter(|all| all.len() == self.size)?;
             (cluster_id(&founders.keys().copied().collect::<Vec<_>>()), founders)
         };
         Some(TokenOwner { id, founders, present_urls: self.addresses().remove(&id) })
@@ -127,17 +128,24 @@ impl Registry {
         if self.claimant().is_some() {
             return Err(self.full());
         }
-        let cluster = self.founders();
-        let members = self.members(cluster, local)?;
-        match self.registrations.iter().position(|registration| registration.is_of(local.id)) {
-            Some(place) if !same_member(&self.registrations[place].value, local.value) => {
+        let (cluster, members) = (self.founders(), self.members()?);
+        let place = self.registrations.iter().position(|registration| registration.is_of(local.id));
+        if !local.is_stored {
+            self.check_collisions(local)?;
+        }
+        match place {
+            Some(place)
+                if !local.is_stored && !same_member(&self.registrations[place].value, local.value) =>
+            {
                 Err(DiscoveryError::DuplicateId {
                     id: local.id,
                     theirs: self.registrations[place].value.clone(),
                     ours: local.value.to_owned(),
                 })
             }
-            None if cluster.len() < self.size => Ok(Progress::NotRegistered),
+            None if cluster.len() < self.size => {
+                self.check_free(local.id, local.value).map(|()| Progress::NotRegistered)
+            }
             Some(place) if place < cluster.len() => {
                 if cluster.len() == self.size {
                     return Ok(Progress::Complete(members));
@@ -148,10 +156,27 @@ impl Registry {
         }
     }
 
-    /// Returns whether a member is registered with another value.
-    pub(super) fn is_outdated(&self, id: u64, value: &str) -> bool {
-        let own = self.registrations.iter().find(|registration| registration.is_of(id));
-        own.is_some_and(|own| !same_member(&own.value, value))
+    pub(super) fn has(&self, id: u64) -> bool {
+        self.registrations.iter().any(|registration| registration.is_of(id))
+    }
+
+    /// Whether a member is registered with its ID, its name and its URLs.
+    pub(super) fn has_member(&self, local: LocalMember<'_>) -> bool {
+        self.registrations.iter().any(|it| it.is_of(local.id) && same_member(&it.value, local.value))
+    }
+
+    /// Fails if another initial member has the name or a URL in this value.
+    pub(super) fn check_free(&self, id: u64, value: &str) -> Result<(), DiscoveryError> {
+        let mut others = self.founders().iter().filter(|registration| !registration.is_of(id));
+        others.try_for_each(|other| check_distinct((id, value), (&other.id, &other.value)))
+    }
+
+    /// Returns the new value if a member is registered with other URLs. The name stays, because a Quorate refuses to
+    /// change it.
+    pub(super) fn updated_value(&self, id: u64, peer_urls: &[String]) -> Option<String> {
+        let own = self.registrations.iter().find(|registration| registration.is_of(id))?;
+        let (_, (name, _)) = own.member().ok()?;
+        Some(registration_value(&name, peer_urls)).filter(|value| !same_member(&own.value, value))
     }
 
     /// Returns the peer URLs of all valid registrations, by member id.
@@ -163,28 +188,22 @@ impl Registry {
         self.registrations.iter().filter_map(address).collect()
     }
 
-    /// Returns the members of these registrations. Fails if two of them have a name or URL in
-    /// common, or if another member has the name or a URL of the local member.
-    fn members(
-        &self,
-        cluster: &[Registration],
-        local: LocalMember<'_>,
-    ) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-        let mut members = BTreeMap::new();
+    /// Returns the initial members that have registered so far.
+    fn members(&self) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
+        self.founders().iter().map(Registration::member).collect()
+    }
+
+    /// Fails if another member has the name of the local one, or if two registrations have a name or a URL in
+    /// common. Members with derived IDs cannot correct either.
+    fn check_collisions(&self, local: LocalMember<'_>) -> Result<(), DiscoveryError> {
         // The keys are URLs, and names as `name NAME`.
         let mut taken: BTreeMap<String, &Registration> = BTreeMap::new();
-        for registration in cluster {
-            let (id, (name, urls)) = registration.member()?;
+        for registration in self.founders() {
+            let (_, (name, urls)) = registration.member()?;
             if name == local.name && !registration.is_of(local.id) {
-                return Err(DiscoveryError::DuplicateName {
-                    name,
-                    id: local.id,
-                    ours: local.value.to_owned(),
-                    their_id: registration.id.clone(),
-                    theirs: registration.value.clone(),
-                });
+                check_distinct((local.id, local.value), (&registration.id, &registration.value))?;
             }
-            for unique in urls.iter().cloned().chain([format!("name {name}")]) {
+            for unique in urls.into_iter().chain([format!("name {name}")]) {
                 if let Some(other) = taken.insert(unique.clone(), registration) {
                     return Err(DiscoveryError::Collision {
                         url: self.url.clone(),
@@ -194,20 +213,24 @@ impl Registry {
                     });
                 }
             }
-            members.insert(id, (name, urls));
         }
-        if !cluster.iter().any(|registration| registration.is_of(local.id)) {
-            let own_urls =
-                parse_members(local.value).unwrap_or_default().into_iter().flat_map(|(_, urls)| urls);
-            for peer_url in own_urls {
-                if let Some(other) = taken.get(&peer_url) {
-                    let (theirs, ours) = (other.value.clone(), local.value.to_owned());
-                    return Err(DiscoveryError::DuplicateUrl { peer_url, theirs, ours });
-                }
-            }
-        }
-        Ok(members)
+        Ok(())
     }
+}
+
+/// Fails if the values of two registrations have their name or a URL in common.
+pub(super) fn check_distinct(
+    (id, ours): (u64, &str),
+    (their_id, theirs): (&str, &str),
+) -> Result<(), DiscoveryError> {
+    let parse = |value| parse_members(value).unwrap_or_default().pop().unwrap_or_default();
+    let ((name, urls), (their_name, their_urls)) = (parse(ours), parse(theirs));
+    let (ours, theirs) = (ours.to_owned(), theirs.to_owned());
+    if name == their_name {
+        return Err(DiscoveryError::DuplicateName { name, id, ours, their_id: their_id.to_owned(), theirs });
+    }
+    let common = urls.into_iter().find(|url| their_urls.contains(url));
+    common.map_or(Ok(()), |peer_url| Err(DiscoveryError::DuplicateUrl { peer_url, theirs, ours }))
 }
 
 impl Registration {

@@ -18,7 +18,7 @@ pub(super) enum Reply {
     /// The key or directory, and the store's index.
     Node(Node, Option<u64>),
     NotFound,
-    /// The key cannot be created, because it exists.
+    /// The key cannot be created because it exists, or cannot be swapped because it has changed.
     Exists,
 }
 
@@ -43,6 +43,7 @@ enum Body {
 /// Error codes of the v2 API.
 mod code {
     pub(super) const KEY_NOT_FOUND: u16 = 100;
+    pub(super) const TEST_FAILED: u16 = 101;
     pub(super) const NODE_EXIST: u16 = 105;
     /// Errors of the consensus layer, such as a lost leader.
     pub(super) const RAFT: std::ops::RangeInclusive<u16> = 300..=399;
@@ -54,7 +55,7 @@ impl HttpResponse {
     pub(super) fn decode(&self) -> Result<Reply, Failure> {
         match serde_json::from_slice(&self.body) {
             Ok(Body::Error(ApiError { code: code::KEY_NOT_FOUND, .. })) => Ok(Reply::NotFound),
-            Ok(Body::Error(ApiError { code: code::NODE_EXIST, .. })) => Ok(Reply::Exists),
+            Ok(Body::Error(ApiError { code: code::NODE_EXIST | code::TEST_FAILED, .. })) => Ok(Reply::Exists),
             Ok(Body::Error(ApiError { code, message, cause, .. })) => {
                 let text = format!("{code}: {message} ({cause})");
                 let temporary = self.has_temporary_status()

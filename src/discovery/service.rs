@@ -4,11 +4,13 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
+use super::waiting_room::{ROOM_HEADER, ROOM_SUFFIX, ROOM_TTL_SECONDS, Room};
 use crate::net::{body, http};
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
 use crate::v2_client;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -60,6 +62,8 @@ pub(super) struct Service {
     /// errors are temporary.
     contacted: bool,
     started: Instant,
+    /// Whether the service has ever said that it has waiting rooms.
+    has_rooms: AtomicBool,
 }
 
 impl Service {
@@ -85,6 +89,7 @@ impl Service {
             timing,
             contacted: false,
             started: Instant::now(),
+            has_rooms: AtomicBool::new(false),
         })
     }
 
@@ -112,6 +117,35 @@ impl Service {
     /// If the response is lost, the request is repeated and returns [`Reply::Exists`].
     pub(super) async fn register(&mut self, id: u64, value: &str) -> Result<Reply, DiscoveryError> {
         self.request(Method::PUT, &format!("/{id:x}?prevExist=false"), Some(value)).await
+    }
+
+    /// Valid after [`Self::registry`].
+    pub(super) fn has_rooms(&self) -> bool {
+        self.has_rooms.load(Ordering::Relaxed)
+    }
+
+    /// Reads the waiting room. Also returns the index of its last change, unless it does not exist.
+    pub(super) async fn room(&mut self) -> Result<(Room, Option<u64>), DiscoveryError> {
+        Ok(match self.request(Method::GET, &format!("{ROOM_SUFFIX}?quorum=true"), None).await? {
+            Reply::Node(node, _) => {
+                let room = serde_json::from_str(&node.value.unwrap_or_default()).unwrap_or_default();
+                (room, Some(node.modified_index))
+            }
+            _ => (Room::default(), None),
+        })
+    }
+
+    /// Replaces the waiting room. Returns `false` if it has changed since [`Self::room`] returned `index`.
+    pub(super) async fn replace_room(
+        &mut self,
+        room: &Room,
+        index: Option<u64>,
+    ) -> Result<bool, DiscoveryError> {
+        let condition =
+            index.map_or_else(|| "prevExist=false".to_owned(), |index| format!("prevIndex={index}"));
+        let path = format!("{ROOM_SUFFIX}?{condition}&ttl={ROOM_TTL_SECONDS}");
+        let value = serde_json::to_string(room).expect("all keys are texts");
+        Ok(matches!(self.request(Method::PUT, &path, Some(&value)).await?, Reply::Node(..)))
     }
 
     /// Creates the size of the token, unless the key exists. Does not retry.
@@ -225,6 +259,7 @@ impl Service {
             .map_err(|error| explain(&error).unwrap_or_else(|| error_chain(&error.without_url())))?;
         let index =
             response.headers().get("X-Etcd-Index").and_then(|value| value.to_str().ok()?.parse().ok());
+        self.has_rooms.fetch_or(response.headers().contains_key(ROOM_HEADER), Ordering::Relaxed);
         let status = response.status().as_u16();
         let body = body::read(&mut response, MAX_RESPONSE, timeout).await;
         let body = body.map_err(|error| error.to_string())?.into();

@@ -44,7 +44,7 @@ fn complete(members: &[(&str, &[&str])]) -> Progress {
     Progress::Complete(cluster(members))
 }
 
-const ME: LocalMember<'_> = LocalMember { id: 0xb, name: "b", value: "b=http://b:1" };
+const ME: LocalMember<'_> = LocalMember { id: 0xb, name: "b", value: "b=http://b:1", is_stored: false };
 
 #[test]
 fn members_have_the_format_of_initial_cluster() {
@@ -135,7 +135,8 @@ fn a_member_recognizes_its_registration_by_id_and_value() {
     assert_eq!(
         error.to_string(),
         "discovery: found duplicate id b: it is registered as \"x=http://b:1\", but this member is \"b=http://b:1\"; \
-         start this member with the registered name and peer URLs, or use a new discovery URL"
+         start this member with the registered name and peer URLs, or use a new discovery URL. If its data \
+         directory is a copy, empty it"
     );
 }
 
@@ -146,8 +147,8 @@ fn conflicting_registrations_are_found_before_registering() {
         (
             &[("a", "b=http://a:1")],
             "discovery: found duplicate name \"b\": \"b=http://a:1\" is registered as a, and this member is \
-             \"b=http://b:1\" (b); give each member a unique -name, and if both are registered, use a new \
-             discovery URL",
+             \"b=http://b:1\" (b); give each member a unique -name. If that was this machine, start it with its \
+             earlier address and data directory, or give all machines a new token",
         ),
         (
             &[("a", "a=http://a:1"), ("c", "a=http://c:1")],
@@ -197,7 +198,7 @@ proptest! {
         let all_progress: Vec<_> = (1..7u64)
             .filter_map(|i| {
                 let (name, value) = (format!("n{i}"), format!("n{i}=http://n{i}:1"));
-                registry.progress(LocalMember { id: i, name: &name, value: &value }).ok()
+                registry.progress(LocalMember { id: i, name: &name, value: &value, is_stored: false }).ok()
             })
             .collect();
         prop_assert_eq!(all_progress.len(), size);
@@ -328,14 +329,15 @@ fn empty(status: u16) -> (u16, String) {
 async fn joining_fails_if_the_service_is_unreachable() {
     let timing = Timing { first_contact: Duration::from_millis(300), ..fast() };
     let closed = format!("127.0.0.1:{}", crate::process::free_port());
-    let error = join_with(&request(format!("http://{closed}/v2/keys/t")), timing, || ()).await.unwrap_err();
+    let error =
+        join_with(&request(format!("http://{closed}/v2/keys/t")), None, timing, || ()).await.unwrap_err();
     assert!(
         matches!(&error, DiscoveryError::Unreachable { reason, .. } if reason.contains("refused")),
         "{error}"
     );
 
     let unknown = "http://no-such-host.invalid/v2/keys/t".to_owned();
-    let error = join_with(&request(unknown), timing, || ()).await.unwrap_err();
+    let error = join_with(&request(unknown), None, timing, || ()).await.unwrap_err();
     assert!(matches!(error, DiscoveryError::Unreachable { .. }), "{error}");
 }
 
@@ -343,7 +345,7 @@ async fn joining_fails_if_the_service_is_unreachable() {
 async fn joining_fails_without_retries_if_the_server_has_no_keys_api() {
     for (status, body) in [(404, "404 page not found"), (200, "<html>hello</html>")] {
         let (url, server) = scripted(vec![(status, body.to_owned())]).await;
-        let error = join_with(&request(url), fast(), || ()).await.unwrap_err();
+        let error = join_with(&request(url), None, fast(), || ()).await.unwrap_err();
         assert!(
             matches!(&error, DiscoveryError::BadEndpoint { answer, .. } if answer.contains(body)),
             "{error}"
@@ -360,7 +362,7 @@ async fn invalid_urls_are_rejected() {
         ("http://d/", "it contains no token"),
         ("http://d/t?x=1", "it must not have a query or a fragment"),
     ] {
-        let error = join_with(&request(url), fast(), || ()).await.unwrap_err();
+        let error = join_with(&request(url), None, fast(), || ()).await.unwrap_err();
         assert_eq!(error, DiscoveryError::BadUrl { url: url.to_owned(), reason: reason.to_owned() });
     }
 }
@@ -375,13 +377,13 @@ async fn the_display_url_hides_secrets() {
 async fn joining_fails_if_the_size_is_invalid_or_missing() {
     for size in ["0", "-1", "many"] {
         let (url, server) = scripted(vec![size_is(size)]).await;
-        let error = join_with(&request(url), fast(), || ()).await.unwrap_err();
+        let error = join_with(&request(url), None, fast(), || ()).await.unwrap_err();
         assert!(matches!(&error, DiscoveryError::SizeBad { size: shown, .. } if shown == size), "{error}");
         server.abort();
     }
     let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/token/_config","index":5}"#;
     let (url, server) = scripted(vec![(404, missing.to_owned())]).await;
-    let error = join_with(&request(&url), fast(), || ()).await.unwrap_err();
+    let error = join_with(&request(&url), None, fast(), || ()).await.unwrap_err();
     assert_eq!(error, DiscoveryError::SizeMissing { url });
     server.abort();
 }
@@ -415,8 +417,8 @@ async fn temporary_failures_are_retried() {
         listing(&[own, ("c", "c=http://c:1")]),
     ];
     let (url, server) = scripted(script).await;
-    let found = join_with(&request(url), fast(), || ()).await.unwrap();
-    assert_eq!(found, cluster(&[("b", &["http://b:1"]), ("c", &["http://c:1"])]));
+    let found = join_with(&request(url), None, fast(), || ()).await.unwrap();
+    assert_eq!(found.1, cluster(&[("b", &["http://b:1"]), ("c", &["http://c:1"])]));
     server.abort();
 }
 
@@ -439,7 +441,7 @@ async fn the_client_sends_the_same_requests_as_etcd() {
         full(),
     ];
     let (url, server, requests) = recording(script).await;
-    join_with(&request(url), fast(), || ()).await.unwrap();
+    join_with(&request(url), None, fast(), || ()).await.unwrap();
     server.abort();
     let size = "GET /_config/size?quorum=true&recursive=false&sorted=false";
     let list = "GET ?quorum=true&recursive=false&sorted=false";

@@ -6,10 +6,11 @@
 //! acknowledged starts, but does not vote. A member to which others have objected starts suspended.
 
 use crate::replica::Recoveries;
-use crate::storage::{DataDir, StorageError};
+use crate::storage::{DataDir, PrivateKey, StorageError, UnlockedNote};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// Name of the note with the log index at which a difference was found.
 const DIVERGED: &str = "diverged";
@@ -27,6 +28,13 @@ const FOUNDED_BY_TOKEN: &str = "founded-by-token";
 /// Name of the note that exists if the member was restored from a backup, and has never started without a discovery
 /// token, or without a list and a secret.
 const RESTORED: &str = "restored";
+
+/// Name of the note with the 32 bytes of the key of a machine that waits at a token. Its identity gets that key.
+const FOUNDER_KEY: &str = "founder-key";
+
+/// Name of the note with the peer URLs of the last start that has reached the cluster, as JSON. It may be
+/// missing while they equal those in the identity.
+const PEER_URLS: &str = "peer-urls";
 
 /// Name of the note with the encoded [`Recoveries`].
 const RECOVERIES: &str = "recoveries";
@@ -66,6 +74,31 @@ pub(crate) fn is_founded_by_token(dir: &DataDir) -> Result<bool, StorageError> {
 
 pub(crate) fn save_founded_by_token(dir: &DataDir) -> Result<(), StorageError> {
     dir.save_note(FOUNDED_BY_TOKEN, b"")
+}
+
+/// Returns the key with which this data directory registers at a token. The first call creates it.
+pub(crate) fn founder_key(dir: &DataDir) -> Result<PrivateKey, StorageError> {
+    if let Some(key) = dir.note(FOUNDER_KEY)?.and_then(|note| note.try_into().ok()) {
+        return Ok(PrivateKey(key));
+    }
+    let key = PrivateKey(rand::random());
+    dir.save_note(FOUNDER_KEY, &key.0)?;
+    Ok(key)
+}
+
+pub(crate) fn forget_founder_key(dir: &DataDir) -> Result<(), StorageError> {
+    dir.remove_note(FOUNDER_KEY)
+}
+
+/// Needs no lock of the directory.
+pub(crate) fn last_peer_urls(data_dir: &Path) -> Option<Vec<String>> {
+    UnlockedNote::new(data_dir, PEER_URLS).read().ok().flatten()
+}
+
+pub(crate) fn save_last_peer_urls(dir: &DataDir, urls: &[String]) {
+    if let Err(error) = dir.save_note(PEER_URLS, &serde_json::to_vec(urls).expect("a list of texts")) {
+        tracing::warn!(%error, "could not save the peer URLs of this start");
+    }
 }
 
 pub(crate) fn is_restored(dir: &DataDir) -> Result<bool, StorageError> {

@@ -5,7 +5,8 @@ use super::error::StartError;
 use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
-use super::fleet::{addresses, door, newcomer, registration, restored};
+use super::fleet::own_address::OwnAddress;
+use super::fleet::{addresses, description, door, newcomer, registration, restored};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
@@ -109,7 +110,8 @@ impl Server {
         };
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
         let tasks = Tasks { set: http, stop: watch::Sender::new(false) };
-        let mut launch = Launch { config, tls, machine, purpose, phase, core, tasks };
+        let announced = watch::Sender::new(false);
+        let mut launch = Launch { config, tls, machine, purpose, phase, core, announced, tasks };
 
         // The rest of the start may wait for long, so the client port answers health checks already.
         let (serving, peer_listeners) = launch.serve_clients(ports, &way, locked.is_none());
@@ -117,7 +119,7 @@ impl Server {
         let (data_dir, member) =
             launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
         launch.report_leftovers(&serving.handle, has_flag)?;
-        let origin = Origin::of(&launch.config, &data_dir)?;
+        let origin = Origin::of(&launch.config, &data_dir, &member.identity)?;
         let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &origin)?;
 
         let identity = member.identity.clone();
@@ -171,6 +173,8 @@ struct Launch<'a> {
     phase: watch::Sender<String>,
     /// The runtime of the core thread.
     core: tokio::runtime::Handle,
+    /// Whether the cluster knows this process.
+    announced: watch::Sender<bool>,
     tasks: Tasks<'a>,
 }
 
@@ -186,18 +190,20 @@ struct Serving {
     tunnels: mpsc::Sender<Tunnel>,
 }
 
-/// How the data of a member began, as far as self-healing depends on it.
+/// How the data of a member began and where it ran, as far as self-healing depends on it.
 struct Origin {
+    address: OwnAddress,
     is_founder: bool,
     is_restored: bool,
     first_settings: Option<HealingSettings>,
 }
 
 impl Origin {
-    fn of(config: &Config, dir: &DataDir) -> Result<Self, StartError> {
+    fn of(config: &Config, dir: &Arc<DataDir>, identity: &Identity) -> Result<Self, StartError> {
         let is_founder = notes::is_founded_by_token(dir)?;
         let is_restored = restored::is_restored_for_fleet(config, dir)?;
         Ok(Self {
+            address: OwnAddress::new(config, dir, identity),
             is_founder,
             is_restored,
             first_settings: config.first_healing_settings(is_founder || is_restored),
@@ -296,7 +302,13 @@ impl Launch<'_> {
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(dir, handle.clone())?);
         let founder = Founder::of_member(&self.config, &member.recovered.state);
-        let door = door::routes(handle.clone(), &self.config, founder, origin.first_settings.is_some());
+        let door = door::routes(
+            handle.clone(),
+            &self.config,
+            founder,
+            origin.first_settings.is_some(),
+            self.announced.subscribe(),
+        );
         Ok(routes.merge(peer_routes::routes(handle.clone())).merge(door))
     }
 
@@ -328,7 +340,7 @@ impl Launch<'_> {
         &mut self,
         handle: &Handle,
         identity: Identity,
-        Origin { is_founder, is_restored, first_settings }: Origin,
+        Origin { address, is_founder, is_restored, first_settings }: Origin,
         agent: Option<Agent>,
         peers: &Peers,
         driver: &mpsc::Sender<DriverInput>,
@@ -342,7 +354,14 @@ impl Launch<'_> {
         let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
         let uses_token = is_founder || (is_restored && first_settings.is_some());
         let first_settings = tasks.configure_restored(config, handle, first_settings, is_restored);
-        let announced = tasks.keep_described(config, handle, first_settings, departing.clone());
+        let (announced, sender) = (self.announced.subscribe(), self.announced.clone());
+        let described =
+            description::keep_described(config.clone(), handle.clone(), first_settings, address, sender);
+        // The task would contradict a member that says that it stops.
+        let described = departing.clone().run_until_cancelled_owned(Box::pin(described));
+        tasks.spawn_until_stopped(async move {
+            described.await;
+        });
         let report = unused_token::report(config.clone(), uses_token, handle.clone(), announced.clone());
         tasks.spawn_until_stopped(report);
         if let Some(service) = config.discovery_service() {

@@ -18,6 +18,18 @@ use std::path::Path;
 /// Checks the settings, the TLS files and the data directory, and adds to `warnings`. With
 /// `-strict-config`, the warnings become the error.
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
+    match &config.peer_address_source {
+        Some(Ok(source)) => {
+            tracing::info!(
+                urls = config.own_peer_urls().join(","),
+                "-peer-addr auto: the address is from {source}"
+            );
+        }
+        Some(Err(reason)) => {
+            return Err(ConfigError(format!("-peer-addr auto finds no address: {reason}")).into());
+        }
+        None => {}
+    }
     config.validate()?;
     warnings.extend(tls::inspect(config)?);
     warnings.extend(config.secret_file.as_deref().and_then(inspect_secret_file));

@@ -1,13 +1,12 @@
 //! The background tasks of a member.
 
 use super::config::Config;
-use super::fleet::{description, restored};
+use super::fleet::restored;
 use crate::member::handle::Handle;
 use crate::replica::HealingSettings;
 use crate::system::supervisor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 /// The tasks of a member on the runtime of its program, and the signal that ends them.
 pub(super) struct Tasks<'a> {
@@ -54,24 +53,6 @@ impl Tasks<'_> {
         }
         self.spawn_until_stopped(restored::configure(service, handle.clone(), settings));
         None
-    }
-
-    /// Announces this member, and keeps its entry right. The result says whether the cluster knows it.
-    ///
-    /// `departing` ends the task, which would contradict a member that says that it stops.
-    pub(super) fn keep_described(
-        &mut self,
-        config: &Config,
-        handle: &Handle,
-        first_settings: Option<HealingSettings>,
-        departing: CancellationToken,
-    ) -> watch::Receiver<bool> {
-        let (sender, announced) = watch::channel(false);
-        let described = description::keep_described(config.clone(), handle.clone(), first_settings, sender);
-        self.spawn_until_stopped(async move {
-            departing.run_until_cancelled(Box::pin(described)).await;
-        });
-        announced
     }
 
     /// Clients only leave a member whose port is closed. The request for the removal is still answered.

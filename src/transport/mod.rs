@@ -49,6 +49,10 @@
 //! - A member that is added later is listed by the log entry that adds it. Its key is recorded when it has
 //!   copied the data. The other members call it at its listed address, and send it nothing elsewhere.
 //!
+//! Such a member may still move in two cases. If its ID is the fingerprint of its key, as for members from a
+//! token, the ID takes the place of the record. Otherwise, the new URL must be in the receiver's own
+//! `-initial-cluster`.
+//!
 //! A cluster secret only decides who may connect to the port. Each member still proves its own key, so a thief
 //! of the secret cannot pose as a member, and `member remove` makes a stolen key worthless.
 //!
@@ -148,6 +152,8 @@ use peers::Peers;
 use serve::Port;
 use shared::{Shared, lock};
 use snapshot::sender::SnapshotSender;
+#[cfg(feature = "server")]
+pub(crate) use verify::OTHER_ADDRESS;
 
 /// The largest request that is not a stream, in bytes.
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;

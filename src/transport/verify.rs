@@ -5,6 +5,9 @@
 //! listed address is accepted. If none answers there as this member, the caller may name another
 //! address, where it must answer.
 //!
+//! A member may move before the cluster has recorded its key. If its ID is the fingerprint of that key, the ID
+//! takes the place of the record. Otherwise, only an address from this member's own `-initial-cluster` counts.
+//!
 //! As long as no key is recorded for a member, any host can claim to be it. False claims must be cheap,
 //! and must not lock out the real member. Therefore, only [`WAITING_MAX`] callers can wait at a time, the
 //! member is asked at most [`QUESTIONS_PER_SECOND`] times per second, and its answer is reused for later
@@ -23,6 +26,9 @@ use super::handshake::Caller;
 use super::shared::{Shared, lock};
 use crate::tls::RemoteCertificate;
 
+/// Part of each error about a member whose own peer URLs are not the listed ones. `quorate status` looks for it.
+pub(crate) const OTHER_ADDRESS: &str = "the member has another address than the cluster lists";
+
 /// How often this member asks the same peer because of callers.
 const QUESTIONS_PER_SECOND: u32 = 10;
 
@@ -33,7 +39,7 @@ const WAITING_MAX: usize = 4;
 /// How often the listed address is tried while there is a connection to another one.
 const LISTED_ADDRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The URLs at which a peer may answer. As long as no key is recorded for it, only the listed ones count.
+/// The URLs at which a peer may answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Addresses {
     /// The URLs that the cluster lists.
@@ -85,8 +91,7 @@ impl Verifier {
 
     /// Returns the URLs at which to call the peer, in the order in which they should be tried.
     pub(super) fn urls(&self) -> Vec<String> {
-        let addresses = self.addresses.borrow();
-        if self.has_key() { addresses.all() } else { addresses.listed.clone() }
+        self.addresses.borrow().all()
     }
 
     /// Returns the listed URLs, and the other ones.
@@ -96,18 +101,21 @@ impl Verifier {
         self.urls().into_iter().partition(|url| listed.contains(url))
     }
 
-    /// Returns whether the cluster has recorded the key of the peer.
-    fn has_key(&self) -> bool {
-        self.shared.inbox.known_incarnation(self.peer) != 0
+    /// Returns whether a process with this key counts as the peer at a URL that is not listed. The callers have
+    /// compared the key with the recorded one.
+    fn may_move_to(&self, incarnation: u64, url: &str) -> bool {
+        let is_configured = || {
+            self.addresses.borrow().hints.iter().any(|hint| hint == url)
+                && self.shared.config.configured_urls.iter().any(|configured| configured.as_str() == url)
+        };
+        incarnation == self.peer || self.shared.inbox.known_incarnation(self.peer) != 0 || is_configured()
     }
 
     /// Returns whether a certificate is for the host of a listed URL. A member that has moved is also
-    /// recognized by the URLs that it names, because it has proved that it has the recorded key.
+    /// recognized by the URLs that it names, if it may move there.
     fn is_certified(&self, caller: &Caller, certificate: &RemoteCertificate) -> bool {
         let mut urls = self.addresses.borrow().listed.clone();
-        if self.has_key() {
-            urls.extend_from_slice(&caller.urls);
-        }
+        urls.extend(caller.urls.iter().filter(|url| self.may_move_to(caller.incarnation, url)).cloned());
         let urls: Vec<Uri> = urls.iter().filter_map(|url| url.parse().ok()).collect();
         certificate.fits_caller(urls.iter().filter_map(host))
     }
@@ -144,7 +152,8 @@ impl Verifier {
         }
         // A separate task, so that it completes even if this caller disconnects. Otherwise, callers
         // that disconnect early could prevent the verification of the real member.
-        let search = tokio::spawn(self.clone().find_rate_limited(last_asked, caller.urls.clone()));
+        let search =
+            tokio::spawn(self.clone().find_rate_limited(last_asked, caller.incarnation, caller.urls.clone()));
         let found = search.await.unwrap_or_else(|error| Err(error.to_string()))?;
         let answered = Process { incarnation: found.incarnation, id: found.identity.process };
         if answered == process {
@@ -162,33 +171,38 @@ impl Verifier {
     async fn find_rate_limited(
         self: Arc<Self>,
         mut last_asked: OwnedMutexGuard<Option<Instant>>,
+        incarnation: u64,
         named: Vec<String>,
     ) -> Result<MemberConnection, String> {
         if let Some(last) = *last_asked {
             sleep((Duration::from_secs(1) / QUESTIONS_PER_SECOND).saturating_sub(last.elapsed())).await;
         }
         *last_asked = Some(Instant::now());
-        let found = self.find(named).await;
-        let found =
-            found.map_err(|reason| format!("a firewall may be open in only one direction: {reason}"))?;
+        let found = self.find(incarnation, named).await?;
         let process = Process { incarnation: found.incarnation, id: found.identity.process };
         *lock(&self.found) = Some(process);
         Ok(found)
     }
 
     /// Finds the peer at a listed address, or at one that a caller with its key named.
-    async fn find(&self, named: Vec<String>) -> Result<MemberConnection, String> {
+    async fn find(&self, incarnation: u64, named: Vec<String>) -> Result<MemberConnection, String> {
         let listed = self.addresses.borrow().listed.clone();
         let reason = match self.ask(&listed, false).await {
             Ok(found) => return Ok(found),
             Err(reason) => format!("the member does not answer at its listed address ({reason})"),
         };
-        if !self.has_key() || named == listed {
-            return Err(reason);
+        if named == listed {
+            return Err(format!("a firewall may be open in only one direction: {reason}"));
+        }
+        let disagreement = format!("{OTHER_ADDRESS}, {}: {reason}", named.join(","));
+        if !named.iter().all(|url| self.may_move_to(incarnation, url)) {
+            return Err(format!(
+                "{disagreement}. It has never reached the cluster, so nothing proves that it has moved. Start it at \
+                 the listed address, correct -initial-cluster on all machines, or empty its data directory"
+            ));
         }
         let found = self.ask(&named, false).await;
-        let found =
-            found.map_err(|error| format!("{reason}, nor at the one that the caller names ({error})"))?;
+        let found = found.map_err(|error| format!("{disagreement}, nor at that one ({error})"))?;
         self.addresses.send_modify(|addresses| addresses.moved_to = named);
         Ok(found)
     }
@@ -203,10 +217,18 @@ impl Verifier {
     pub(super) async fn connect(&self, url: &str, report: bool) -> Result<MemberConnection, String> {
         let found = connect(&self.shared, self.peer, url, report).await?;
         let own = &found.identity.peer_urls;
-        if self.addresses.borrow().listed.iter().chain(own).any(|known| known == url) {
+        if self.addresses.borrow().listed.iter().any(|listed| listed == url) {
             return Ok(found);
         }
-        Err(format!("{url}: the member there has other peer URLs: {}", own.join(",")))
+        if !own.iter().any(|own| own == url) {
+            return Err(format!("{url}: the member there has other peer URLs: {}", own.join(",")));
+        }
+        if !self.may_move_to(found.incarnation, url) {
+            return Err(format!(
+                "{url}: {OTHER_ADDRESS}, and has never reached the cluster at the listed one"
+            ));
+        }
+        Ok(found)
     }
 
     /// Asks at all URLs at the same time and returns the first valid answer, because some of them may be

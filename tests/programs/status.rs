@@ -3,6 +3,7 @@
 use crate::support::member::{Member, QUORATE, new_members};
 use crate::support::single::{Product, Single};
 use crate::support::wait::HANG_FLAG;
+use quorate::internals::member::ids::member_id;
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -67,6 +68,10 @@ fn a_lone_member_that_ignores_its_token_is_a_problem_until_it_heals() {
 fn the_only_founder_of_a_token_is_no_problem() {
     let (service, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
     let (mut member, token) = (Member::new(QUORATE, dir.path(), "founder"), new_token(&service, 1));
+    // etcd and early releases register with an ID that they derive from the URL.
+    let (id, url) = (member_id(&[&member.peer_url], &token), &member.peer_url);
+    let key = format!("{}/{id:x}", token.strip_prefix(&service.client_url).unwrap());
+    assert!(service.connect().put(&key, &format!("value=founder%3D{url}")).unwrap().is_written());
     for has_note in [true, false] {
         member.start(&token, &["--self-healing=false", "--election-timeout=1000"]);
         member.wait_until("its start", || member.process.log_text().contains("ready to serve"));

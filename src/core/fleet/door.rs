@@ -213,8 +213,14 @@ impl Door<'_> {
         let urls = BTreeSet::from_iter(&request.peer_urls);
         let same_place =
             || self.members.iter().filter(|(_, info)| BTreeSet::from_iter(&info.peer_urls) == urls);
-        // An operator or an interrupted start has added it, or it is a founder that has never run.
-        if let Some((id, _)) = same_place().find(|(_, info)| info.incarnation == 0) {
+        // An address does not prove that the cluster waits for this machine: the data directory that took the place
+        // may have moved, and both would vote. So it counts only if an operator or the list has named it, or if
+        // nothing else would clear that member away.
+        let is_awaited = |info: &MemberInfo| {
+            let is_added = info.name.is_empty() && !info.is_spare();
+            info.incarnation == 0 && (is_added || request.is_on_list || !self.settings().is_on)
+        };
+        if let Some((id, _)) = same_place().find(|(_, info)| is_awaited(info)) {
             return Some(Verdict::Admitted { id: *id });
         }
 

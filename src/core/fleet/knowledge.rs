@@ -15,6 +15,8 @@ pub(super) struct Knowledge {
     pub(super) list: Vec<String>,
     /// The names of those founders, by that URL. Only for messages.
     pub(super) names: BTreeMap<String, String>,
+    /// The id that the data directory has stored for a registration at the token.
+    pub(super) stored_id: Option<u64>,
     /// The operator has said that the cluster of the list exists.
     pub(super) only_joins: bool,
     /// The peer URLs in the last good list of the members.
@@ -38,6 +40,7 @@ impl Knowledge {
             request: JoinRequest::default(),
             list: Vec::new(),
             names: BTreeMap::new(),
+            stored_id: None,
             only_joins: false,
             member_urls: Vec::new(),
             token_urls: Vec::new(),

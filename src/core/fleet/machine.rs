@@ -61,6 +61,11 @@ impl Machine {
         self
     }
 
+    /// A founder with this id at the token is this machine, whatever its name and address are there.
+    pub fn set_stored_id(&mut self, id: Option<u64>) {
+        self.knowledge.stored_id = id;
+    }
+
     /// Tells a machine that has given way to a recovered member where that member runs. It then founds no cluster.
     pub fn follow(&mut self, cluster: u64, peer_urls: Vec<String>) {
         (self.knowledge.request.cluster, self.knowledge.has_met_cluster) = (Some(cluster), true);

@@ -53,6 +53,11 @@ impl Member {
         Action::Pause(known.timeouts(1) / 2)
     }
 
+    /// The longest time between two calls of a leader to a list that it has left: a round of calls, and the pause.
+    pub(super) fn call_period_max(known: &Knowledge) -> Duration {
+        known.timeouts(LOST_TIMEOUTS) + CALL_INTERVAL
+    }
+
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
         // A leader whose process was frozen must first find out whether it still leads.
         let action_began = std::mem::replace(&mut self.acted_at, now);

@@ -6,6 +6,7 @@
 //! The cluster may also have moved to machines outside the list. Its leader then keeps calling the list.
 
 use super::knowledge::Knowledge;
+use super::member::Member;
 use super::protocol::{JoinAnswer, Verdict};
 use super::steps::{Action, Event, NoAnswer, Question, Refusal};
 use super::token::Token;
@@ -25,9 +26,9 @@ const FOUNDING_TIMEOUTS: u32 = 3;
 /// answers too late would prevent the bootstrap.
 const FOUNDING_TIMEOUTS_MAX: u32 = 12;
 
-/// When all machines of a list are empty, they wait this long for the call of a leader. That leader may still wait
-/// 3 s for a connection which it has begun while they were off. It then pauses, and needs a few round trips.
-const CALL_WAIT: Duration = Duration::from_secs(4);
+/// When all machines of a list are empty, they wait at least this long for the call of a leader. That leader may
+/// still wait 3 s for a connection which it has begun while they were off.
+const CALL_WAIT_MIN: Duration = Duration::from_secs(4);
 
 const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
     certificate for members, or run `quorate healing --newcomers open` as root";
@@ -54,7 +55,7 @@ pub(super) struct Seeker {
     awaited: Awaited,
     /// See [`FOUNDING_TIMEOUTS`].
     founding_timeouts: u32,
-    /// See [`CALL_WAIT`].
+    /// See [`CALL_WAIT_MIN`].
     has_awaited_call: bool,
 }
 
@@ -210,7 +211,9 @@ impl Seeker {
             return known.ask_all();
         }
         let has_waited = std::mem::replace(&mut self.has_awaited_call, true);
-        if has_waited || known.list.is_empty() { found } else { Action::Pause(CALL_WAIT) }
+        // The call itself needs a few round trips.
+        let wait = Member::call_period_max(known) + known.timeouts(1) / 2;
+        if has_waited || known.list.is_empty() { found } else { Action::Pause(wait.max(CALL_WAIT_MIN)) }
     }
 
     fn on_token(&mut self, known: &mut Knowledge, now: Duration, token: Result<Token, String>) -> Action {
@@ -230,8 +233,10 @@ impl Seeker {
         self.has_read_of_cluster |= owner.present_urls.is_some();
 
         // A founder that finds its registration was interrupted in its first start, or has lost its data since.
+        let stored_id = known.stored_id.filter(|id| owner.founders.contains_key(id));
+        self.founder_id = stored_id.unwrap_or(self.founder_id);
         let own = owner.founders.get(&self.founder_id);
-        let is_founder = own.is_some_and(|(name, _)| *name == known.request.name);
+        let is_founder = own.is_some_and(|(name, _)| stored_id.is_some() || *name == known.request.name);
         if is_founder && !self.knows_cluster(known) {
             return self.found_unless_formed(known, false);
         }

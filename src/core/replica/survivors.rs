@@ -34,7 +34,10 @@ pub struct Survivors {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// This member has received no log, or knows that its state is wrong.
-    #[error("this member has no data that a cluster could continue with: choose another one")]
+    #[error(
+        "this member has no data that a cluster could continue with: choose another one. If the cluster has never \
+         had a leader, empty all data directories, and begin again with a new token or list"
+    )]
     NoData,
     /// This member is not stranded.
     #[error("this member has a leader, or has just had one, so there is nothing to recover")]

@@ -15,13 +15,16 @@
 //! | `_state` | created once, by etcd 0.4 |
 //! | the token itself | is deleted, if its size is 0 and no machine has registered |
 //!
-//! A new token expires after a day, unless a machine has registered by then.
+//! Beside each token, machines may create and swap the key `<token>_waiting`, with a short TTL. See
+//! `discovery::waiting_room`.
+//!
+//! A new token expires after a day, unless a machine has registered or waited by then.
 
 use super::access::Refusal;
 use super::app::App;
-use crate::discovery::parse_members;
+use crate::discovery::{ROOM_SUFFIX, ROOM_TTL_SECONDS, parse_members};
 use crate::member::{BackendError, Consistency};
-use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, StoreError};
+use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, Store, StoreError};
 use bytes::Bytes;
 
 /// Time until an unused token expires, and the shortest TTL of a registration, in milliseconds.
@@ -58,6 +61,18 @@ pub(super) fn check_read(key: &Key, recursive: bool) -> Result<(), Refusal> {
 
 /// Checks a write. Returns the command to execute instead.
 pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, Refusal> {
+    if let [name] = segments(command.key())[..]
+        && let Some(token) = name.strip_suffix(ROOM_SUFFIX.as_bytes()).map(token_key)
+        && let Command::Create { ttl, dir: false, .. } | Command::CompareAndSwap { ttl, .. } = command
+    {
+        let view = app.member.read(Consistency::Linearizable).await?;
+        if ttl != Some(ROOM_TTL_SECONDS * 1000) || !view.store.contains(&token.child(b"_config")) {
+            return Err(UNCHANGEABLE);
+        }
+        keep_token(app, &view.store, &token).await?;
+        return Ok(command);
+    }
+
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
             let view = app.member.read(Consistency::Linearizable).await?;
@@ -157,11 +172,7 @@ struct Registration {
 async fn register(app: &App, token: &Key, registration: Registration) -> Result<Command, BackendError> {
     let Registration { key, value, ttl, can_renew } = registration;
     let view = app.member.read(Consistency::Linearizable).await?;
-    if view.store.get(token).is_ok_and(|token| token.expires()) {
-        // With `refresh`, watchers do not get this event. etcd would take it for a registration.
-        let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
-        app.member.write(keep).await?;
-    }
+    keep_token(app, &view.store, token).await?;
     let found = view.store.get(&key).ok().filter(|found| can_renew && found.value() == Some(&value));
     Ok(match found {
         Some(found) => {
@@ -171,6 +182,16 @@ async fn register(app: &App, token: &Key, registration: Registration) -> Result<
         }
         None => Command::Create { key, value, dir: false, ttl: ttl.map(at_least_a_day), refresh: false },
     })
+}
+
+/// Makes a token permanent.
+async fn keep_token(app: &App, store: &Store, token: &Key) -> Result<(), BackendError> {
+    if store.get(token).is_ok_and(|token| token.expires()) {
+        // With `refresh`, watchers do not get this event. etcd would take it for a registration.
+        let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
+        app.member.write(keep).await?;
+    }
+    Ok(())
 }
 
 /// Returns the TTL of a registration after a renewal. One without a TTL never expires.

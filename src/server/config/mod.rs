@@ -63,9 +63,10 @@ pub struct Config {
     pub advertise_client_urls: Vec<HttpUrl>,
     /// Where to listen for other members.
     pub listen_peer_urls: Vec<HttpUrl>,
-    /// The URLs that other members use to reach this one, until they are changed with the members
-    /// API.
+    /// The URLs that other members use to reach this one. The cluster notices if they differ at a later start.
     pub initial_advertise_peer_urls: Vec<HttpUrl>,
+    /// With `-peer-addr auto`: where the address comes from, or why there is none.
+    pub(crate) peer_address_source: Option<Result<String, String>>,
     /// Whether to adapt `listen_client_urls` to this machine. If it does not have one of the
     /// addresses, as with NAT, the member listens on all interfaces until it gets that address. A
     /// loopback address that is in use is skipped, because several members may share a machine.
@@ -292,6 +293,7 @@ impl Default for Config {
             advertise_client_urls: vec![client],
             listen_peer_urls: vec![peer.clone()],
             initial_advertise_peer_urls: vec![peer],
+            peer_address_source: None,
             client_listen_fallback: false,
             peer_listen_fallback: false,
             client_tls: TlsFiles::default(),

@@ -13,7 +13,8 @@ use crate::server::config::Config;
 use crate::server::start::join::{self, Joined, RETRY_INTERVAL};
 use crate::server::start::strangers;
 use crate::server::tls::TlsPorts;
-use crate::storage::Identity;
+use crate::storage::{Identity, PrivateKey};
+use crate::transport::MemberKey;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,6 +26,9 @@ use tokio::time::{Instant, sleep};
 pub(crate) struct SharedMachine {
     machine: Arc<Mutex<Machine>>,
     started: Instant,
+    /// The key of the next newcomer. Its fingerprint is the ID that the machine asks for, so the member can prove
+    /// that ID before the cluster has recorded its key.
+    newcomer_key: Arc<Mutex<Option<PrivateKey>>>,
 }
 
 impl SharedMachine {
@@ -41,7 +45,7 @@ impl SharedMachine {
         if config.has_list_for_token() && config.joins_listed_members() {
             machine = machine.only_joining();
         }
-        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now() }
+        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now(), newcomer_key: Arc::default() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
@@ -60,6 +64,8 @@ pub(super) enum Host<'a> {
     /// A start without data. `phase` says what it waits for.
     Starting {
         phase: &'a watch::Sender<String>,
+        /// The ID that the data directory has stored for a registration.
+        stored_id: Option<u64>,
     },
     /// `introduced` gets the peer URLs that the cluster lists for this member, whenever it had to ask.
     Member {
@@ -71,8 +77,8 @@ pub(super) enum Host<'a> {
 
 /// Why the machine leaves its role.
 pub(crate) enum Outcome {
-    /// It is one of these founders at the token.
-    Founders(BTreeMap<u64, FoundMember>),
+    /// It has this ID among these founders at the token.
+    Founders(u64, BTreeMap<u64, FoundMember>),
     /// It founds the cluster of its list.
     ListAgrees,
     Joined(Joined),
@@ -110,14 +116,18 @@ impl Agent {
     /// Returns an agent for [`Machine::keep_route`].
     pub(super) fn for_route(&self) -> Self {
         let machine = Arc::new(Mutex::new(self.machine.lock().keep_route()));
-        Self { machine: SharedMachine { machine, started: self.machine.started }, ..self.clone() }
+        Self { machine: SharedMachine { machine, ..self.machine.clone() }, ..self.clone() }
     }
 
     /// Waits until the cluster has formed, has admitted this machine, or is full.
     ///
     /// # Errors
     /// Neither the service nor a member answers, or the cluster refuses this machine.
-    pub(crate) async fn seek(&self, phase: &watch::Sender<String>) -> Result<Outcome, StartError> {
+    pub(crate) async fn seek(
+        &self,
+        phase: &watch::Sender<String>,
+        stored_id: Option<u64>,
+    ) -> Result<Outcome, StartError> {
         tracing::info!(
             url = self.service.as_ref().map(tracing::field::display),
             "looking for the other members"
@@ -125,9 +135,20 @@ impl Agent {
         let awaited =
             if self.service.is_some() { "the discovery service" } else { "the machines of the list" };
         phase.send_replace(format!("waiting for {awaited}"));
-        let request = JoinRequest { id: rand::random_range(1..=u64::MAX), ..self.request() };
+        let key = self.newcomer_key().get_or_insert_with(|| PrivateKey(rand::random())).clone();
+        let request = JoinRequest { id: MemberKey::new(&key.0).fingerprint(), ..self.request() };
+        self.machine.lock().set_stored_id(stored_id);
         let action = self.machine.lock().seek(self.machine.now(), request, self.founder_id());
-        self.run(Host::Starting { phase }, action).await
+        self.run(Host::Starting { phase, stored_id }, action).await
+    }
+
+    /// Returns the key for the ID that [`Self::seek`] has asked for. No two data directories may get the same one.
+    pub(crate) fn take_newcomer_key(&self) -> Option<PrivateKey> {
+        self.newcomer_key().take()
+    }
+
+    fn newcomer_key(&self) -> MutexGuard<'_, Option<PrivateKey>> {
+        self.machine.newcomer_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a running member in its cluster. Returns when the member should give way to a forwarder.
@@ -187,7 +208,7 @@ impl Agent {
                     Err(DiscoveryError::Full { .. }) if may_join_instead => {
                         self.pause(host, RETRY_INTERVAL).await
                     }
-                    founders => return Ok(Outcome::Founders(founders?)),
+                    founders => return Ok(founders.map(|(id, members)| Outcome::Founders(id, members))?),
                 },
                 Action::JoinThroughClientPort { cluster, urls, needs_certificate } => {
                     let may_try = !needs_certificate || self.config.client_tls.cert.is_some();
@@ -223,7 +244,7 @@ impl Agent {
             let awaited = member_that_says_wait(&event);
             action = self.machine.lock().step(self.machine.now(), event);
             self.publish(host, &mut problem);
-            if let (Host::Starting { phase }, Some(member), Action::Pause(_)) = (host, awaited, &action) {
+            if let (Host::Starting { phase, .. }, Some(member), Action::Pause(_)) = (host, awaited, &action) {
                 phase.send_replace(format!("{problem}. For details, run `quorate status` on {member}"));
             }
         }
@@ -239,7 +260,7 @@ impl Agent {
             machine.problem().clone_into(logged);
             if !logged.is_empty() {
                 tracing::warn!("{}", crate::text::printable(logged));
-                if let Host::Starting { phase } = host {
+                if let Host::Starting { phase, .. } = host {
                     phase.send_replace(logged.clone());
                 }
             }
@@ -286,8 +307,8 @@ impl Agent {
         self.woke(host)
     }
 
-    async fn found(&self, host: Host<'_>) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-        let (Host::Starting { phase }, Some(service)) = (host, self.service.clone()) else {
+    async fn found(&self, host: Host<'_>) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+        let (Host::Starting { phase, stored_id }, Some(service)) = (host, self.service.clone()) else {
             unreachable!("only a machine without data registers at a service")
         };
         let founder = DiscoveryRequest {
@@ -297,7 +318,7 @@ impl Agent {
             peer_urls: self.config.own_peer_urls(),
             phase: phase.clone(),
         };
-        Box::pin(discovery::found(&founder, || self.machine.lock().on_registered())).await
+        Box::pin(discovery::found(&founder, stored_id, || self.machine.lock().on_registered())).await
     }
 
     /// Joins in the way that all releases accept.

@@ -1,5 +1,6 @@
 //! Keeps the entry of this member in the list of its cluster right.
 
+use super::own_address::OwnAddress;
 use crate::member::Summary;
 use crate::member::handle::Handle;
 use crate::replica::{HEALING_VERSION, HealingSettings, MemberChange};
@@ -25,10 +26,12 @@ pub(crate) async fn keep_described(
     config: Config,
     handle: Handle,
     first: Option<HealingSettings>,
+    address: OwnAddress,
     announced: watch::Sender<bool>,
 ) {
     let announce = || handle.announce(config.name.clone(), config.announced_client_urls());
     announce().await;
+    address.update_if_alone(&handle).await;
     let (id, description) = (handle.status().id, config.description());
     loop {
         let summary = handle.summary();

@@ -18,6 +18,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long a challenge is valid.
@@ -41,6 +42,8 @@ struct Doorway {
     founder: Option<Founder>,
     /// Whether this member gives the first settings of self-healing to its cluster.
     has_first_settings: bool,
+    /// Whether the entry of this member is up to date.
+    announced: watch::Receiver<bool>,
     accepts_tunnels: bool,
     /// Signs the challenges, so that the member need not remember them.
     challenge_key: ProofKey,
@@ -52,6 +55,7 @@ pub(crate) fn routes(
     config: &Config,
     founder: Option<Founder>,
     has_first_settings: bool,
+    announced: watch::Receiver<bool>,
 ) -> Router {
     let (token, has_list) = (ProofKey::of_machine(config), config.has_list_for_token());
     let challenge_key = ProofKey::new(&rand::random::<[u8; 32]>());
@@ -61,6 +65,7 @@ pub(crate) fn routes(
         has_list,
         founder,
         has_first_settings,
+        announced,
         accepts_tunnels: config.accepts_tunnels(),
         challenge_key,
         started: Instant::now(),
@@ -185,6 +190,11 @@ impl Doorway {
             Judgement::Answer(verdict) => return verdict,
             Judgement::Propose(change) => change,
         };
+        if self.handle.summary().members.len() == 1 && !*self.announced.borrow() {
+            return Verdict::Wait {
+                reason: "the only member is still starting, and may have moved".to_owned(),
+            };
+        }
         if let Some(name) = self.living_holder(&self.handle.summary(), &request.peer_urls) {
             return Verdict::Wait {
                 reason: format!("the member {name:?} answers at the peer URL of this machine"),

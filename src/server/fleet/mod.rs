@@ -10,6 +10,7 @@
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
+//! | `own_address` | updates the listed address of the only member |
 //! | `restored` | lets a restored cluster heal itself |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 
@@ -23,6 +24,7 @@ pub(super) mod door;
 pub(super) mod forwarder;
 pub(super) mod founder;
 pub(super) mod newcomer;
+pub(super) mod own_address;
 pub(super) mod proof;
 pub(super) mod registration;
 pub(super) mod restored;

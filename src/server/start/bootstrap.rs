@@ -1,9 +1,9 @@
 //! Opens the data directory of a member. If it is empty, the member creates or joins a cluster.
 //!
 //! The first start can be interrupted at any point. The identity is written last, and a directory
-//! without an identity counts as empty, so the next start repeats all steps. It computes the same
-//! id, because that is derived from its URLs and the token, and finds its registration at the
-//! discovery service.
+//! without an identity counts as empty, so the next start repeats all steps. It gets the same id,
+//! because that is derived from its URLs and the token, or from a key that was stored first. So it finds
+//! its registration at the discovery service.
 
 use super::force_new_cluster::{Order, force_damaged, force_new_cluster, had_flag, is_repeated};
 use super::member::RecoveredMember;
@@ -99,31 +99,21 @@ pub(crate) async fn create_member(
     agent: Option<&Agent>,
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
-    let (bootstrap, limits) = (&config.bootstrap()?, history_limits(config));
+    let bootstrap = &config.bootstrap()?;
     let mut own_urls = config.own_peer_urls();
     let (members, token): (_, &str) = match bootstrap {
         Bootstrap::Discovery { .. } | Bootstrap::Static { state: ClusterState::New, .. }
             if config.can_join_by_itself() =>
         {
             let agent = agent.expect("a machine that joins by itself has an agent");
-            let members = match Box::pin(agent.seek(phase)).await? {
-                Outcome::Founders(members) => members,
-                Outcome::ListAgrees => {
-                    with_ids(config.initial_cluster.iter().map(name_and_urls).collect(), agent.token())
-                }
-                Outcome::Joined(joined) => return create_joining_member(config, dir, limits, joined),
-                Outcome::Forward(members) => return Err(StartError::Full { members }),
-                Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
-            };
-            notes::save_founded_by_token(dir)?;
-            (members, agent.token())
+            return Box::pin(seek_cluster(config, dir, tls, agent, phase)).await;
         }
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { state: ClusterState::Existing, .. } => {
             let agent = agent.filter(|_| config.has_list_for_token());
             let joined = Box::pin(join_existing(config, tls, agent, phase)).await?;
             crash_point!("join.found");
-            return create_joining_member(config, dir, limits, joined);
+            return create_joining_member(config, dir, joined, agent);
         }
         Bootstrap::Static { members, token, .. } => {
             (with_ids(members.iter().map(name_and_urls).collect(), token), token)
@@ -133,7 +123,7 @@ pub(crate) async fn create_member(
             own_urls = vec![found.own_url];
             if *state == ClusterState::Existing {
                 let joined = join::find_added(config, &own_urls, &found.urls, tls).await?;
-                return create_joining_member(config, dir, limits, joined);
+                return create_joining_member(config, dir, joined, None);
             }
             // The other members do not know this one's name yet, and all must start from the same state.
             let members = found.urls.into_iter().map(|url| (String::new(), vec![url])).collect();
@@ -141,17 +131,65 @@ pub(crate) async fn create_member(
         }
         Bootstrap::Discovery { .. } => unreachable!("a machine with a token joins by itself"),
     };
-    if matches!(bootstrap, Bootstrap::Dns { .. } | Bootstrap::Discovery { .. }) {
-        // Members that are at this step too do not answer, so the wait is short.
-        let urls = members
-            .values()
-            .flat_map(|(_, urls)| urls.clone())
-            .filter(|url| !own_urls.contains(url))
-            .collect();
-        super::strangers::check_all(config, urls, tls, config.election_timeout / 2).await?;
+    if matches!(bootstrap, Bootstrap::Dns { .. }) {
+        check_no_strangers(config, &own_urls, &members, tls).await?;
     }
-    let founding = FoundingMember::new(config, own_urls, members, token);
-    let state = State::founding(founding.identity.cluster_id, founding.members, limits);
+    create_founder(config, dir, FoundingMember::new(config, own_urls, members, token))
+}
+
+/// Bootstraps or joins the cluster of a token, or of a list and a secret.
+async fn seek_cluster(
+    config: &Config,
+    dir: &DataDir,
+    tls: &TlsPorts,
+    agent: &Agent,
+    phase: &watch::Sender<String>,
+) -> Result<RecoveredMember, StartError> {
+    // The key is on disk before the machine registers, so its place belongs to this directory.
+    let key = config.discovery_service().map(|_| notes::founder_key(dir)).transpose()?;
+    let stored_id = key.as_ref().map(|key| MemberKey::new(&key.0).fingerprint());
+    let own_urls = config.own_peer_urls();
+    let member = match Box::pin(agent.seek(phase, stored_id)).await? {
+        Outcome::Founders(member_id, members) => {
+            notes::save_founded_by_token(dir)?;
+            check_no_strangers(config, &own_urls, &members, tls).await?;
+            let FoundingMember { identity, members } =
+                FoundingMember::new(config, own_urls, members, agent.token());
+            let identity = with_key_of_id(Identity { member_id, ..identity }, key);
+            create_founder(config, dir, FoundingMember { identity, members })?
+        }
+        Outcome::ListAgrees => {
+            notes::save_founded_by_token(dir)?;
+            let members = with_ids(config.initial_cluster.iter().map(name_and_urls).collect(), agent.token());
+            create_founder(config, dir, FoundingMember::new(config, own_urls, members, agent.token()))?
+        }
+        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(agent))?,
+        Outcome::Forward(members) => return Err(StartError::Full { members }),
+        Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
+    };
+    if stored_id.is_some() {
+        notes::forget_founder_key(dir)?;
+    }
+    Ok(member)
+}
+
+/// Members that are at this step too do not answer, so the wait is short.
+async fn check_no_strangers(
+    config: &Config,
+    own_urls: &[String],
+    members: &BTreeMap<u64, FoundMember>,
+    tls: &TlsPorts,
+) -> Result<(), StartError> {
+    let urls = members.values().flat_map(|(_, urls)| urls.clone()).filter(|url| !own_urls.contains(url));
+    super::strangers::check_all(config, urls.collect(), tls, config.election_timeout / 2).await
+}
+
+fn create_founder(
+    config: &Config,
+    dir: &DataDir,
+    founding: FoundingMember,
+) -> Result<RecoveredMember, StartError> {
+    let state = State::founding(founding.identity.cluster_id, founding.members, history_limits(config));
     initialize(dir, founding.identity, state, initial_hard_state(), |_| ())
 }
 
@@ -164,7 +202,7 @@ async fn join_existing(
     phase: &watch::Sender<String>,
 ) -> Result<join::Joined, StartError> {
     let seek = async || match agent {
-        Some(agent) => match Box::pin(agent.seek(phase)).await? {
+        Some(agent) => match Box::pin(agent.seek(phase, None)).await? {
             Outcome::Joined(joined) => Ok(Some(joined)),
             Outcome::Forward(members) => Err(StartError::Full { members }),
             Outcome::NotOffered(answers) => {
@@ -224,12 +262,13 @@ impl FoundingMember {
 fn create_joining_member(
     config: &Config,
     dir: &DataDir,
-    limits: HistoryLimits,
     joined: join::Joined,
+    agent: Option<&Agent>,
 ) -> Result<RecoveredMember, StartError> {
     let join::Joined { cluster_id, member_id, members } = joined;
     let identity = new_identity(config, cluster_id, member_id, config.own_peer_urls());
-    let state = State::joining(cluster_id, members, limits);
+    let identity = with_key_of_id(identity, agent.and_then(Agent::take_newcomer_key));
+    let state = State::joining(cluster_id, members, history_limits(config));
     initialize(dir, identity, state, HardState::default(), |_| ())
 }
 
@@ -249,6 +288,14 @@ pub(super) fn new_identity(
         peer_urls,
         incarnation: MemberKey::new(&key.0).fingerprint(),
         key,
+    }
+}
+
+/// Replaces the random key of an identity, if its member ID is the fingerprint of the given one.
+fn with_key_of_id(identity: Identity, key: Option<PrivateKey>) -> Identity {
+    match key.filter(|key| MemberKey::new(&key.0).fingerprint() == identity.member_id) {
+        Some(key) => Identity { incarnation: identity.member_id, key, ..identity },
+        None => identity,
     }
 }
 

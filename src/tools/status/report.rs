@@ -6,6 +6,7 @@ use crate::server::NO_MEMBER_YET;
 use crate::text::printable;
 use crate::tls::is_about_secret;
 use crate::tools::table;
+use crate::transport::OTHER_ADDRESS;
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -281,9 +282,16 @@ impl Report {
             || "repeat this command in a few seconds".to_owned(),
             |name| format!("run `quorate recover` on {name}, which has the newest log"),
         );
-        let remedy = format!(
-            "Start the voters with their data directories. If they are lost for good, {if_lost} (repair.md)."
-        );
+        let has_never_formed = survivor.is_none() && answers.iter().all(|answer| answer.committed == 1);
+        let remedy = if has_never_formed {
+            "No member that answers has ever had a leader. Start the other initial members. If they are lost for good, \
+             empty all data directories, and begin again with a new token or list (discovery.md)."
+                .to_owned()
+        } else {
+            format!(
+                "Start the voters with their data directories. If they are lost for good, {if_lost} (repair.md)."
+            )
+        };
         self.add(text, &remedy);
         (self.lacks_quorum, self.survivor) = (true, survivor.clone());
     }
@@ -309,6 +317,12 @@ impl Report {
             (None, false) if self.lacks_quorum => {}
             (None, false) if other_secret.is_some() => {
                 self.add(format!("{name} ({id}) runs, but is cut off: {}", other_secret.unwrap_or(&"")), COMPARE_SECRETS);
+            }
+            (None, false) if member.is_spare && name.is_empty() && connection_errors(answers, id).next().is_some() => {
+                self.add(
+                    format!("a new machine ({id}) was admitted, but is not reachable at {}: {}", member.peer_urls.join(","), errors[0]),
+                    "Restart it with the right -peer-addr, or open its peer port. If it is gone, the cluster drops it (healing.md).",
+                );
             }
             // Machines come and go, and the cluster drops it by itself.
             (None, false) if member.is_spare => {}
@@ -419,6 +433,8 @@ impl Report {
                     link.connection_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
                 let remedy = if is_about_secret(&reason) || answer.is_refused_by(other) {
                     COMPARE_SECRETS
+                } else if reason.contains(OTHER_ADDRESS) {
+                    "Correct the peer address of one of them (members.md)."
                 } else if answer.has_just_started() || other.has_just_started() {
                     "Wait a few seconds, because one of them has just started."
                 } else if other.problems.contains_key("core") {

@@ -4,6 +4,7 @@
 //! (`//`, `.`, `..`), the response is a redirect to the clean path.
 
 use super::compat::url::{clean_path, location, percent_decode};
+use crate::discovery::ROOM_SUFFIX;
 use crate::frontend::shared::statistics::activity::page as activity;
 use crate::store::{Key, REGISTRY};
 use bytes::Bytes;
@@ -330,6 +331,7 @@ fn registry(method: &Method, path: &[u8]) -> Result<Route, Rejection> {
     let rest = &path[1 + TOKEN_LEN..];
     match rest {
         b"" | b"/" => allow(method, "GET,HEAD,PUT")?,
+        _ if rest == ROOM_SUFFIX.as_bytes() => allow(method, "GET,HEAD,PUT")?,
         b"/_config/size" => allow(method, "GET,HEAD")?,
         [b'/', machine @ ..] if !machine.contains(&b'/') => allow(method, "GET,HEAD,PUT,DELETE")?,
         _ => return Err(Rejection::NotFound),

@@ -22,6 +22,7 @@ mod write;
 
 use self::params::{KeysMethod, KeysRequest};
 use self::serve::{read_form, release_head, serve};
+use crate::discovery::ROOM_HEADER;
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::Response;
@@ -34,6 +35,7 @@ use crate::member::Consistency;
 use crate::member::long_work::Work;
 use crate::store::{Key, StoreError};
 use hyper::Request;
+use hyper::header::HeaderValue;
 
 /// Responds to a request for a key, with a method that the route allows.
 pub(crate) async fn handle(
@@ -51,6 +53,7 @@ pub(crate) async fn handle(
         }
         return response;
     }
+    let is_token_size = is_in_registry && key.as_bytes().ends_with(b"/_config/size");
     let affinity = connection.affinity();
     let caller = Caller::of(request, connection);
     let mut parsed = parse(app, key, request, connection).await;
@@ -77,6 +80,9 @@ pub(crate) async fn handle(
     };
     if let Some(id) = app.cluster_id() {
         response.headers_mut().insert(CLUSTER_ID, id);
+    }
+    if is_token_size {
+        response.headers_mut().insert(ROOM_HEADER, HeaderValue::from_static("1"));
     }
     response
 }

@@ -1,6 +1,7 @@
 //! Collects the settings of the command line and the environment, and computes the defaults that
 //! depend on other settings.
 
+use super::own_address::{self, OwnAddress};
 use crate::discovery;
 use crate::member::core::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
@@ -21,6 +22,8 @@ pub(super) struct Draft {
     pub(super) debug: bool,
     pub(super) client: AddressFlags,
     pub(super) peer: AddressFlags,
+    /// `-peer-addr auto`
+    pub(super) finds_peer_address: bool,
     /// `-listen-client-http-urls`
     pub(super) http_urls: Vec<HttpUrl>,
     /// `-auto-compaction-retention`
@@ -139,8 +142,36 @@ impl Draft {
         if others.is_empty() { Ok(Vec::new()) } else { urls(&others.join(",")) }
     }
 
+    /// A failure is no wrong flag, because the network may come later. So it is saved for the start.
+    fn find_peer_address(&mut self) {
+        if self.peer.advertise.is_some() {
+            let warning =
+                "-peer-addr has no effect, because -initial-advertise-peer-urls is set: remove one of them";
+            return self.warnings.push(warning.to_owned());
+        }
+        let listen = self.peer.listen.iter().flatten().chain(&self.peer.bind_addr);
+        let mut defaults = listen.chain(&self.config.listen_peer_urls);
+        let default =
+            defaults.find(|url| url.port() != 0 && !url.is_socket()).expect("there is a default").clone();
+        self.config.name = self.name.clone().unwrap_or_else(own_address::host_name);
+
+        let found = own_address::find(&self.config, self.name.as_deref(), &default);
+        self.name = Some(self.config.name.clone());
+        self.config.peer_address_source = Some(found.map(|OwnAddress { url, source, name }| {
+            let is_protected = self.config.cluster_secret.is_some()
+                || self.config.secret_file.is_some()
+                || self.config.peer_tls.trusted_ca.is_some();
+            self.warnings.extend(own_address::warning(&url, is_protected));
+            (self.peer.addr, self.name) = (Some(url), name.or(self.name.take()));
+            source
+        }));
+    }
+
     /// Returns the configuration, and warnings for the user.
     pub(super) fn resolve(mut self) -> (Config, Vec<String>) {
+        if self.finds_peer_address {
+            self.find_peer_address();
+        }
         let mut config = self.config;
         let is_alone = !config.has_other_bootstrap() && !config.discovery_v3.is_set();
         if is_alone && config.initial_cluster_error.is_none() {

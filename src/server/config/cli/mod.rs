@@ -5,6 +5,7 @@ mod file;
 mod flags;
 mod help;
 mod manual;
+mod own_address;
 mod report;
 mod secret;
 mod setting;

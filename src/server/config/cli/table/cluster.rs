@@ -212,9 +212,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "HOST:PORT",
         |c| c.initial_advertise_peer_urls[0].listen_address(),
         "0.1",
-        "Address that other members use to reach this one",
+        "Address that other members use to reach this one. With auto, the member finds it from its route to the \
+         discovery service, or from its entry in -initial-cluster",
         |d, v| {
-            d.peer.addr = Some(address(v)?);
+            d.finds_peer_address = v == "auto";
+            d.peer.addr = if d.finds_peer_address { None } else { Some(address(v)?) };
             Ok(())
         },
     ),
