@@ -233,15 +233,15 @@ def cloud_config(ctx):
     content = re.search(r"path: /etc/quorate/cloud-config.yaml\n.*?content: \|\n(.*?)\n\n", document.read_text(), re.DOTALL)[1]
     service, port, peer_port = ctx.discovery_service(), free_port(), free_port()
     replaced = {"http://HOST:4001/TOKEN": ctx.new_token(service, size=1), "/etc/quorate/secret": secret_file(ctx)}
-    replaced["$private_ipv4:7001"] = f"$private_ipv4:{peer_port}"
     for old, new in replaced.items():
         expect(old in content, f"{old} is missing: {content}")
         content = content.replace(old, new)
     file = ctx.dir / "cloud-config.yaml"
     file.write_text(content)
-    env = {"ETCD_CONFIG_FILE": str(file), "COREOS_PRIVATE_IPV4": "127.0.0.1", "ETCD_NAME": "m1", "ETCD_ADDR": "{client}"}
+    env = {"ETCD_CONFIG_FILE": str(file), "ETCD_PEER_BIND_ADDR": "{peer}", "ETCD_NAME": "m1", "ETCD_ADDR": "{client}"}
     member = ctx.member("m1", env=env, ports=(port, peer_port)).start()
     ctx.expect_forms([member])
+    expect(f"has chosen http://127.0.0.1:{peer_port}, which other machines cannot reach" in member.output(), member.output())
 
 
 @check("flags-of-etcd")

@@ -56,13 +56,13 @@ class Hosts:
         chains = "; ".join(f"chain {hook} {{ type filter hook {hook} priority 0; {condition} drop; }}" for hook in hooks)
         self.ip("netns", "exec", self.names[number - 1], "nft", f"table inet {table} {{ {chains}; }}")
 
-    def accept(self, number, table):
+    def accept(self, number, table, family="inet"):
         # nftables refuses to delete a table that does not exist.
-        self.ip("netns", "exec", self.names[number - 1], "nft", f"add table inet {table}; delete table inet {table}")
+        self.ip("netns", "exec", self.names[number - 1], "nft", f"add table {family} {table}; delete table {family} {table}")
 
-    def redirect_to_loopback(self, number, port):
+    def redirect_to_loopback(self, number, port, address=None):
         """Connections to this port of a host go to its 127.0.0.1, unless they come from another host."""
-        own = self.address(number)
+        own = address or self.address(number)
         rule = f"ip saddr {{ {own}, {self.bridge_address} }} ip daddr {own} tcp dport {port} dnat to 127.0.0.1"
         chains = "; ".join(f"chain {hook} {{ type nat hook {hook} priority -100; {rule}; }}" for hook in ("prerouting", "output"))
         self.ip("netns", "exec", self.names[number - 1], "nft", f"table ip loopback {{ {chains}; }}")

@@ -79,7 +79,7 @@ class CloudFleet(Fleet):
         name, ports = self.next_name(), (free_port(), free_port())
         advertised = self.links.add(ports[1]) if self.links else ports[1]
         content = re.search(r"path: /etc/quorate/cloud-config.yaml\n.*?content: \|\n(.*?\n)\n", CLOUD_CONFIG.read_text(), re.DOTALL)[1]
-        own = {"http://HOST:4001/TOKEN": self.token, "/etc/quorate/secret": self.secret_file, "ipv4:7001": f"ipv4:{advertised}"}
+        own = {"http://HOST:4001/TOKEN": self.token, "/etc/quorate/secret": self.secret_file, "addr: auto": f"addr: 127.0.0.1:{advertised}"}
         for old, new in own.items():
             expect(old in content, f"{old} is missing: {content}")
             content = content.replace(old, new)
@@ -89,7 +89,7 @@ class CloudFleet(Fleet):
         indent = re.search(r"( +)discovery:", content)[1]
         file = self.ctx.dir / f"{name}.yaml"
         file.write_text(content + "".join(f"{indent}{key}: {value}\n" for key, value in further.items()))
-        env = {"ETCD_CONFIG_FILE": str(file), "COREOS_PRIVATE_IPV4": "127.0.0.1", "ETCD_NAME": name}
+        env = {"ETCD_CONFIG_FILE": str(file), "ETCD_NAME": name}
         self.machines.append(self.ctx.member(name, env=env, ports=ports))
         return self.machines[-1]
 

@@ -24,9 +24,9 @@ def first_boot(site):
 
 
 def reboots(site):
-    """Machines from an image form one cluster with cloud-init. It survives reboots, power cuts and a new address."""
+    """Machines from an image form one cluster with cloud-init. It survives reboots, power cuts and new addresses."""
     site.start_discovery()
-    hosts = [site.cloud_host(number).power_on() for number in (1, 2, 3)]
+    hosts = [site.cloud_host(number).power_on() for number in (1, 2, 3, 4, 5)]
     site.wait_healthy(hosts)
     for number, stop in enumerate((Host.shut_down, Host.power_cut)):
         hosts[0].run(f"quorate ctl put /keys/{number} {number}")
@@ -37,8 +37,15 @@ def reboots(site):
         site.wait_healthy(hosts)
     moved = hosts[2]
     moved.shut_down()
-    moved.number = 5
+    moved.number = 6
     moved.boot()
+    site.wait_healthy(hosts)
+    # Each machine gets an address that is new, or that another one had.
+    for host in hosts:
+        host.shut_down()
+    for host, number in zip(hosts, (2, 1, 7, 8, 3), strict=True):
+        host.number = number
+        host.power_on()
     site.wait_healthy(hosts)
     expect_equal(moved.run("quorate ctl get --prefix /keys --print-value-only").split(), ["0", "1"], "the keys")
 

@@ -1,0 +1,241 @@
+"""Machines that have a wrong address, move or vanish before their cluster has ever reached them."""
+
+import shutil
+
+import gateway
+from checking import BRIDGE, check, expect, expect_equal
+from checks_recover import named_survivor, recover, status, wait_for_status
+from checks_upgrades import PREVIOUS
+from cluster import free_port
+from edition import TOKEN
+from fleet import Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
+
+WAITING = "discovery: waiting for"
+
+
+def fleets(ctx):
+    """Yields a fleet with a secret, and then one without. They have the same addresses, so only one exists at a time."""
+    for kind in (SecretFleet, LoopbackFleet):
+        fleet = kind(ctx)
+        yield fleet
+        for machine in [*fleet.running, fleet.service]:
+            machine.kill()
+        fleet.hosts.remove()
+
+
+def set_flag(machine, flag, value):
+    machine.argv[machine.argv.index(flag) + 1] = value
+    return machine
+
+
+def second_address(fleet, machine, network="10.99.0"):
+    """Adds an address to a machine. No other machine has a route to the default network."""
+    address = f"{network}.{100 + fleet.number(machine)}"
+    fleet.hosts.ip(*machine.prefix[1:], "ip", "addr", "add", f"{address}/24", "dev", "eth0")
+    return f"{address}:{fleet.PEER_PORT}"
+
+
+def right_address(machine):
+    return f"{machine.host}:{machine.peer_port}"
+
+
+def correct(machines):
+    for machine in machines:
+        machine.stop()
+    for machine in machines:
+        set_flag(machine, "-peer-addr", right_address(machine)).start()
+
+
+def expect_one_cluster(fleet, machines):
+    """All of them vote, and the cluster lists each one at the address that it has now."""
+    fleet.ctx.wait_healthy(machines, 60)
+    fleet.wait_for_voters(among=machines)
+    urls = {machine.name: [f"http://{right_address(machine)}"] for machine in machines}
+
+    def listed():
+        return {entry["name"]: entry["peerURLs"] for entry in fleet.listed() if entry["name"] in urls}
+
+    wait_for(lambda: listed() == urls, f"the peer URLs are {urls}")
+    fleet.write("/formed")
+    fleet.expect_keys(["/formed"], machines)
+
+
+def start_with_wrong_addresses(fleet, wrong):
+    machines = [fleet.create() for _ in range(3)]
+    for machine in machines[:wrong]:
+        set_flag(machine, "-peer-addr", second_address(fleet, machine))
+    for machine in machines:
+        machine.start()
+    wait_for(lambda: all((machine.data / "member/identity").exists() for machine in machines), "all are members")
+    return machines
+
+
+@check("moves-one-wrong-address", timeout=300, needs=[BRIDGE])
+def one_wrong_address(ctx):
+    """An initial member, and then a later machine. The status names the address at which the later one is not reachable."""
+    for fleet in fleets(ctx):
+        machines = start_with_wrong_addresses(fleet, 1)
+        ctx.wait_healthy(machines[1:], 60)
+        correct(machines[:1])
+        expect_one_cluster(fleet, machines)
+
+        late = fleet.create()
+        wrong = second_address(fleet, late)
+        set_flag(late, "-peer-addr", wrong).start()
+        wait_for_status(ctx, machines[1], f"was admitted, but is not reachable at http://{wrong}")
+        correct([late])
+        fleet.expect_keys(["/formed"], [late])
+        wait_for_status(ctx, machines[1], "The cluster is healthy")
+
+
+@check("moves-all-wrong-addresses", timeout=300, needs=[BRIDGE])
+def all_wrong_addresses(ctx):
+    for fleet in fleets(ctx):
+        machines = start_with_wrong_addresses(fleet, 3)
+        correct(machines)
+        expect_one_cluster(fleet, machines)
+
+
+@check("moves-with-v3-discovery", timeout=300, needs=[BRIDGE])
+def v3_discovery(ctx):
+    for fleet in fleets(ctx):
+        gateway.put(fleet.service, f"/_etcd/registry/{TOKEN}/_config/size", "3")
+        fleet.flags[:2] = ["-discovery-endpoints", fleet.service.url, "-discovery-token", TOKEN]
+        machines = start_with_wrong_addresses(fleet, 3)
+        correct(machines)
+        expect_one_cluster(fleet, machines)
+
+
+@check("moves-with-a-list", timeout=300, needs=[BRIDGE])
+def with_a_list(ctx):
+    """The list has a wrong address for each machine. They find their own addresses in it."""
+    for fleet in fleets(ctx):
+        fleet.flags[:2] = ["-initial-cluster", ""]
+        machines = [set_flag(fleet.create(), "-peer-addr", "auto") for _ in range(3)]
+        wrong = ",".join(f"{machine.name}=http://{second_address(fleet, machine)}" for machine in machines)
+        for machine in machines:
+            set_flag(machine, "-initial-cluster", wrong).start()
+            wait_for_log([machine], f"the entry {machine.name} of -initial-cluster")
+        # With a secret, they wait for each other before they store anything.
+        if not isinstance(fleet, SecretFleet):
+            wait_for(lambda all_three=machines: all((machine.data / "member/identity").exists() for machine in all_three), "all are members")
+        right = ",".join(f"{machine.name}=http://{right_address(machine)}" for machine in machines)
+        for machine in machines:
+            machine.stop()
+            set_flag(machine, "-initial-cluster", right).start()
+        expect_one_cluster(fleet, machines)
+
+
+def renumber(fleet, machine):
+    """Switches a machine off, and gives it another address, as DHCP does."""
+    machine.kill()
+    old, machine.host = machine.host, fleet.hosts.address(int(machine.host.split(".")[-1]) + 50)
+    for action, address in (("del", old), ("add", machine.host)):
+        fleet.hosts.ip(*machine.prefix[1:], "ip", "addr", action, f"{address}/24", "dev", "eth0")
+    fleet.hosts.accept(fleet.number(machine), "loopback", family="ip")
+    fleet.hosts.redirect_to_loopback(fleet.number(machine), fleet.CLIENT_PORT, machine.host)
+    return machine
+
+
+@check("moves-with-equal-settings", timeout=300, needs=[BRIDGE])
+def equal_settings(ctx):
+    """With `-peer-addr auto`, two machines get new addresses while they wait, and later all three do."""
+    for fleet in fleets(ctx):
+        machines = [set_flag(fleet.create(), "-peer-addr", "auto") for _ in range(3)]
+        for machine in machines[:2]:
+            wait_for_log([machine.start()], WAITING)
+        for machine in machines[:2]:
+            renumber(fleet, machine).start()
+        machines[2].start()
+        expect_one_cluster(fleet, machines)
+        expect(f"the route to {fleet.host}" in machines[0].output(), f"the choice is not logged: {machines[0].output()}")
+
+        for machine in [renumber(fleet, machine) for machine in machines]:
+            machine.start()
+        expect_one_cluster(fleet, machines)
+
+
+@check("moves-replaced-while-waiting", timeout=300, needs=[BRIDGE])
+def replaced_while_waiting(ctx):
+    """One machine is stopped, and one is killed. A successor has the name and the address of the killed one."""
+    for fleet in fleets(ctx):
+        stopped, killed = fleet.create().start(), fleet.create().start()
+        wait_for_log([stopped, killed], "waiting for 1 more")
+        fleet.switch_off(stopped, kills=False)
+        killed.kill()
+        shutil.rmtree(killed.data)
+        machines = [killed.start(), fleet.create().start(), fleet.create().start()]
+        expect_one_cluster(fleet, machines)
+        fleet.wait_for_members(machines)
+
+
+@check("moves-last-disk-to-a-new-machine", timeout=400, needs=[BRIDGE])
+def last_disk(ctx):
+    for fleet in fleets(ctx):
+        lost = fleet.found(3)
+        fleet.write("/old")
+        fleet.expect_keys(["/old"])
+        for machine in lost:
+            fleet.switch_off(machine, kills=True)
+        survivor = fleet.create()
+        survivor.name = lost[0].name
+        lost[0].data.rename(survivor.data)
+        lost[0].name = "lost"
+        set_flag(survivor, "-name", survivor.name).start()
+        recover(ctx, named_survivor(ctx, [survivor]))
+        machines = [survivor, fleet.create().start(), fleet.create().start()]
+        expect_one_cluster(fleet, machines)
+        fleet.expect_keys(["/old"], machines)
+
+
+@check("moves-before-a-lost-majority", timeout=200)
+def lost_majority(ctx):
+    """The list is final, but no cluster has formed. Both tools name the way out."""
+    fleet = Fleet(ctx)
+    machines = [fleet.create() for _ in range(3)]
+    for machine in machines[1:]:
+        set_flag(machine, "--initial-advertise-peer-urls", f"http://127.0.0.1:{free_port()}")
+    for machine in machines:
+        machine.start()
+    wait_for(lambda: all((machine.data / "member/identity").exists() for machine in machines), "all are members")
+    for machine in machines[1:]:
+        machine.kill()
+    wait_for(lambda: "begin again with a new token" in status(ctx, machines[0]), "the status names the way out")
+    done = ctx.run(ctx.programs["quorate"], "recover", machines[0].data, "--yes")
+    expect_equal((done.returncode, "begin again with a new token" in done.stderr), (1, True), f"the refusal {done.stderr}")
+
+
+@check("moves-and-the-waiting-room")
+def waiting_room(ctx):
+    """Only a token has one, and it always expires. Neither a wrong value nor a namesake spoils it."""
+    fleet = Fleet(ctx)
+    unknown = fleet.token[:-32] + "0" * 32
+    for token, form, code in (
+        (unknown, {"prevExist": "false", "ttl": "10"}, 403),
+        (fleet.token, {"prevExist": "false"}, 403),
+        (fleet.token, {"prevExist": "false", "ttl": "3600"}, 403),
+        (fleet.token, {"ttl": "10"}, 403),
+        (fleet.token, {"prevExist": "false", "ttl": "10"}, 201),
+    ):
+        expect_equal(ctx.http("PUT", f"{token}_waiting", form | {"value": "{"}).status, code, f"the status for {form}")
+    first = fleet.create().start()
+    wait_for_log([first], WAITING)
+    ctx.expect_refusal(set_flag(fleet.create(), "-name", first.name).start(), "duplicate name", one_line=False)
+    fleet.machines.pop()
+    expect_one_cluster(fleet, [first, fleet.create().start(), fleet.create().start()])
+
+
+@check("upgrade-while-bootstrapping", timeout=300, older=PREVIOUS)
+def mixed_releases(ctx):
+    """Either release is the service, and either one arrives first or last."""
+    old, new = ctx.programs["older"], ctx.programs["quorate"]
+    for service in (old, new):
+        _, url = plain_service(ctx, program=service)
+        for programs in ((old, new, new), (new, old, new), (new, new, old), (old, old, new), (new, new, new)):
+            fleet = Fleet(ctx, discovery=("-discovery", new_token(ctx, url, 3)))
+            for program in programs[:2]:
+                wait_for_log([fleet.create(program=program).start()], WAITING)
+            fleet.create(program=programs[2]).start()
+            expect_one_cluster(fleet, fleet.machines)
+            for machine in fleet.machines:
+                machine.kill()
