@@ -25,13 +25,19 @@ write_files:
       coreos:
         etcd:
           discovery: http://HOST:4001/TOKEN
-          peer-addr: $private_ipv4:7001
+          peer-addr: auto
           cluster-secret-file: /etc/quorate/secret
 
   - path: /etc/systemd/system/quorate.service.d/20-cloud-config.conf
     content: |
       [Service]
       Environment=ETCD_CONFIG_FILE=/etc/quorate/cloud-config.yaml
+
+  # The next two files are only for apache@.service. If your settings above contain $private_ipv4 or
+  # $public_ipv4, add this ExecStartPre to the daemon too.
+  - path: /etc/systemd/system/apache@.service.d/20-cloud-config.conf
+    content: |
+      [Service]
       # The machine may have another address after a reboot.
       ExecStartPre=+/usr/local/sbin/write-addresses
 
