@@ -34,7 +34,7 @@ pub(super) enum Step {
 
 impl Founder {
     /// `room` is `None` if the service has no waiting rooms. Without `takes_stored_ids`, a new registration gets the
-    /// derived ID. Such a service never frees a place, so a machine that has lost its disk must get its place back.
+    /// derived ID, as in etcd and 0.8.0.
     pub(super) fn next_step(
         &mut self,
         registry: &Registry,

@@ -221,6 +221,10 @@ impl Service {
                 Ok(Err(Failure::Rejected(reason))) => {
                     return Err(DiscoveryError::Refused { url: requested(), reason });
                 }
+                // A proxy may pass the header of the service on, but know only the paths of etcd.
+                Ok(Err(Failure::NotKeysApi(reason))) if path.starts_with(ROOM_SUFFIX) => {
+                    return Err(DiscoveryError::Refused { url: requested(), reason });
+                }
                 Ok(Err(Failure::NotKeysApi(answer))) if !self.contacted => {
                     return Err(DiscoveryError::BadEndpoint { url: requested(), answer });
                 }

@@ -182,7 +182,7 @@ impl World {
                     Ok(Step::WriteRoom(room)) => Task::Write(vec![Write::Room(room, index)]),
                     Ok(Step::Wait { .. }) => Task::ReadRegistry,
                     Ok(Step::Start(id, members)) => {
-                        return self.start_member(at, id, &Vec::from_iter(members.into_keys()));
+                        return self.start_member(at, id, &members.into_keys().collect::<Vec<_>>());
                     }
                     Err(_) => return Ok(()),
                 }

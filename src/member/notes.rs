@@ -29,8 +29,8 @@ const FOUNDED_BY_TOKEN: &str = "founded-by-token";
 /// token, or without a list and a secret.
 const RESTORED: &str = "restored";
 
-/// Name of the note with the 32 bytes of the key of a machine that waits at a token. Its identity gets that key.
-const FOUNDER_KEY: &str = "founder-key";
+/// Name of the note with the 32 bytes of the key of a machine that is no member yet. Its identity gets that key.
+const FIRST_KEY: &str = "first-key";
 
 /// Name of the note with the peer URLs of the last start that has reached the cluster, as JSON. It may be
 /// missing while they equal those in the identity.
@@ -76,18 +76,19 @@ pub(crate) fn save_founded_by_token(dir: &DataDir) -> Result<(), StorageError> {
     dir.save_note(FOUNDED_BY_TOKEN, b"")
 }
 
-/// Returns the key with which this data directory registers at a token. The first call creates it.
-pub(crate) fn founder_key(dir: &DataDir) -> Result<PrivateKey, StorageError> {
-    if let Some(key) = dir.note(FOUNDER_KEY)?.and_then(|note| note.try_into().ok()) {
+/// Returns the key whose fingerprint is the ID that this machine registers with, or asks for. The first call creates it,
+/// so the place belongs to this data directory.
+pub(crate) fn first_key(dir: &DataDir) -> Result<PrivateKey, StorageError> {
+    if let Some(key) = dir.note(FIRST_KEY)?.and_then(|note| note.try_into().ok()) {
         return Ok(PrivateKey(key));
     }
     let key = PrivateKey(rand::random());
-    dir.save_note(FOUNDER_KEY, &key.0)?;
+    dir.save_note(FIRST_KEY, &key.0)?;
     Ok(key)
 }
 
-pub(crate) fn forget_founder_key(dir: &DataDir) -> Result<(), StorageError> {
-    dir.remove_note(FOUNDER_KEY)
+pub(crate) fn forget_first_key(dir: &DataDir) -> Result<(), StorageError> {
+    dir.remove_note(FIRST_KEY)
 }
 
 /// Needs no lock of the directory.

@@ -8,7 +8,7 @@ from checks_recover import named_survivor, recover, status, wait_for_status
 from checks_upgrades import PREVIOUS
 from cluster import free_port
 from edition import TOKEN
-from fleet import Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
+from fleet import NEVER, Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
 
 WAITING = "discovery: waiting for"
 
@@ -37,6 +37,13 @@ def second_address(fleet, machine, network="10.99.0"):
 
 def right_address(machine):
     return f"{machine.host}:{machine.peer_port}"
+
+
+def move_to_another_port(machine):
+    machine.peer_port = free_port()
+    for flag in ("--listen-peer-urls", "--initial-advertise-peer-urls"):
+        set_flag(machine, flag, f"http://{right_address(machine)}")
+    return machine
 
 
 def correct(machines):
@@ -203,6 +210,36 @@ def lost_majority(ctx):
     wait_for(lambda: "begin again with a new token" in status(ctx, machines[0]), "the status names the way out")
     done = ctx.run(ctx.programs["quorate"], "recover", machines[0].data, "--yes")
     expect_equal((done.returncode, "begin again with a new token" in done.stderr), (1, True), f"the refusal {done.stderr}")
+
+
+@check("moves-while-the-others-form")
+def late_founder(ctx):
+    """A registered machine is off while its cluster forms. It gets its own place, although it may not be a standby."""
+    service, _ = plain_service(ctx)
+    gateway.put(service, f"/_etcd/registry/{TOKEN}/_config/size", "3")
+    discovery = ("-discovery-endpoints", service.url, "-discovery-token", TOKEN)
+    fleet = Fleet(ctx, discovery=discovery, flags=("-discovery-fallback", "exit", "-self-healing=true"), vote_delay=NEVER)
+    late = fleet.create().start()
+    wait_for_log([late], WAITING)
+    late.kill()
+    fleet.start(2)
+    fleet.write("/before")
+    move_to_another_port(late).start()
+    expect_one_cluster(fleet, fleet.machines)
+    expect_equal(len(fleet.listed()), 3, "the number of members")
+
+
+@check("moves-of-the-only-voter")
+def only_voter(ctx):
+    """Its standby is gone, but still listed."""
+    fleet = Fleet(ctx, size=1, vote_delay=NEVER)
+    [voter] = fleet.found(1)
+    fleet.write("/before")
+    fleet.join().kill()
+    voter.kill()
+    move_to_another_port(voter).start()
+    expect_one_cluster(fleet, [voter])
+    fleet.expect_keys(["/before"], [fleet.join()])
 
 
 @check("moves-and-the-waiting-room")

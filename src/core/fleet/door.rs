@@ -214,13 +214,14 @@ impl Door<'_> {
         let same_place =
             || self.members.iter().filter(|(_, info)| BTreeSet::from_iter(&info.peer_urls) == urls);
         // An address does not prove that the cluster waits for this machine: the data directory that took the place
-        // may have moved, and both would vote. So it counts only if an operator or the list has named it, or if
-        // nothing else would clear that member away.
-        let is_awaited = |info: &MemberInfo| {
+        // may have moved, and both would vote. So it counts only if an operator has added that address, or if the
+        // place belongs to a name and an address, as with a list.
+        let is_awaited = |id: u64, info: &MemberInfo| {
             let is_added = info.name.is_empty() && !info.is_spare();
-            info.incarnation == 0 && (is_added || request.is_on_list || !self.settings().is_on)
+            let is_derived = info.name == request.name && (request.is_on_list || id == request.derived_id);
+            info.incarnation == 0 && (is_added || is_derived)
         };
-        if let Some((id, _)) = same_place().find(|(_, info)| is_awaited(info)) {
+        if let Some((id, _)) = same_place().find(|(id, info)| is_awaited(**id, info)) {
             return Some(Verdict::Admitted { id: *id });
         }
 

@@ -78,6 +78,27 @@ fn a_full_cluster_tells_a_member_that_it_was_removed() {
 }
 
 #[test]
+fn an_address_alone_takes_over_no_place_of_a_founder() {
+    let founder = MemberInfo { name: "n".into(), peer_urls: vec!["own".into()], ..MemberInfo::default() };
+    let members = BTreeMap::from([(5, founder)]);
+    for is_on in [true, false] {
+        let healing = Some(Healing { is_on, ..Healing::off(3) });
+        let door = Door { healing, ..door(&members, Lineage::default(), true) };
+        for (id, derived_id, is_on_list, name, gets_place) in [
+            (9, 8, false, "n", false),
+            (9, 5, true, "other", false),
+            (5, 8, false, "other", true),
+            (9, 5, false, "n", true),
+            (9, 0, true, "n", true),
+        ] {
+            let request = JoinRequest { id, derived_id, is_on_list, name: name.into(), ..request() };
+            let is_admitted = matches!(door.judge(&request), Judgement::Answer(Verdict::Admitted { id: 5 }));
+            assert_eq!(is_admitted, gets_place, "{request:?}, with healing: {is_on}");
+        }
+    }
+}
+
+#[test]
 fn during_a_split_a_member_admits_nobody_but_stays_well() {
     let (members, of_leader) = (BTreeMap::new(), Outlook { is_split: true, ..Outlook::default() });
     for (is_split, outlook) in [(true, None), (false, Some(&of_leader))] {

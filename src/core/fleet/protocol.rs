@@ -48,6 +48,9 @@ pub struct JoinRequest {
     /// The machine is on its list of the founders, so it gets a place even in a full cluster.
     #[serde(default)]
     pub is_on_list: bool,
+    /// The ID that a machine without data has if it is derived from its peer URLs. 0 before 0.9.0.
+    #[serde(default)]
+    pub derived_id: u64,
 }
 
 /// The answer of a member.

@@ -13,8 +13,7 @@ use crate::server::config::Config;
 use crate::server::start::join::{self, Joined, RETRY_INTERVAL};
 use crate::server::start::strangers;
 use crate::server::tls::TlsPorts;
-use crate::storage::{Identity, PrivateKey};
-use crate::transport::MemberKey;
+use crate::storage::Identity;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -26,9 +25,6 @@ use tokio::time::{Instant, sleep};
 pub(crate) struct SharedMachine {
     machine: Arc<Mutex<Machine>>,
     started: Instant,
-    /// The key of the next newcomer. Its fingerprint is the ID that the machine asks for, so the member can prove
-    /// that ID before the cluster has recorded its key.
-    newcomer_key: Arc<Mutex<Option<PrivateKey>>>,
 }
 
 impl SharedMachine {
@@ -45,7 +41,7 @@ impl SharedMachine {
         if config.has_list_for_token() && config.joins_listed_members() {
             machine = machine.only_joining();
         }
-        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now(), newcomer_key: Arc::default() }
+        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
@@ -116,17 +112,18 @@ impl Agent {
     /// Returns an agent for [`Machine::keep_route`].
     pub(super) fn for_route(&self) -> Self {
         let machine = Arc::new(Mutex::new(self.machine.lock().keep_route()));
-        Self { machine: SharedMachine { machine, ..self.machine.clone() }, ..self.clone() }
+        Self { machine: SharedMachine { machine, started: self.machine.started }, ..self.clone() }
     }
 
-    /// Waits until the cluster has formed, has admitted this machine, or is full.
+    /// Waits until the cluster has formed, has admitted this machine, or is full. `own_id` is the ID that the
+    /// data directory has stored.
     ///
     /// # Errors
     /// Neither the service nor a member answers, or the cluster refuses this machine.
     pub(crate) async fn seek(
         &self,
         phase: &watch::Sender<String>,
-        stored_id: Option<u64>,
+        own_id: u64,
     ) -> Result<Outcome, StartError> {
         tracing::info!(
             url = self.service.as_ref().map(tracing::field::display),
@@ -135,20 +132,11 @@ impl Agent {
         let awaited =
             if self.service.is_some() { "the discovery service" } else { "the machines of the list" };
         phase.send_replace(format!("waiting for {awaited}"));
-        let key = self.newcomer_key().get_or_insert_with(|| PrivateKey(rand::random())).clone();
-        let request = JoinRequest { id: MemberKey::new(&key.0).fingerprint(), ..self.request() };
+        let request = JoinRequest { id: own_id, derived_id: self.founder_id(), ..self.request() };
+        let stored_id = self.service.is_some().then_some(own_id);
         self.machine.lock().set_stored_id(stored_id);
         let action = self.machine.lock().seek(self.machine.now(), request, self.founder_id());
         self.run(Host::Starting { phase, stored_id }, action).await
-    }
-
-    /// Returns the key for the ID that [`Self::seek`] has asked for. No two data directories may get the same one.
-    pub(crate) fn take_newcomer_key(&self) -> Option<PrivateKey> {
-        self.newcomer_key().take()
-    }
-
-    fn newcomer_key(&self) -> MutexGuard<'_, Option<PrivateKey>> {
-        self.machine.newcomer_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a running member in its cluster. Returns when the member should give way to a forwarder.

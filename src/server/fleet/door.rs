@@ -2,6 +2,7 @@
 
 use super::description::awaits_first_settings;
 use super::founder::Founder;
+use super::own_address::has_one_voter;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Door, JoinAnswer, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;
@@ -190,9 +191,9 @@ impl Doorway {
             Judgement::Answer(verdict) => return verdict,
             Judgement::Propose(change) => change,
         };
-        if self.handle.summary().members.len() == 1 && !*self.announced.borrow() {
+        if has_one_voter(&self.handle.summary()) && !*self.announced.borrow() {
             return Verdict::Wait {
-                reason: "the only member is still starting, and may have moved".to_owned(),
+                reason: "the only voter is still starting, and may have moved".to_owned(),
             };
         }
         if let Some(name) = self.living_holder(&self.handle.summary(), &request.peer_urls) {

@@ -10,7 +10,7 @@
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
-//! | `own_address` | updates the listed address of the only member |
+//! | `own_address` | updates the listed address of the only voter |
 //! | `restored` | lets a restored cluster heal itself |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 

@@ -1,7 +1,7 @@
-//! Updates the listed address of a member that has moved, if no other member can do that.
+//! Updates the listed address of a member that has moved, if it is the only voter.
 
 use crate::member::handle::Handle;
-use crate::member::notes;
+use crate::member::{Summary, notes};
 use crate::replica::MemberChange;
 use crate::server::config::Config;
 use crate::storage::{DataDir, Identity};
@@ -33,7 +33,7 @@ impl OwnAddress {
         let (id, summary) = (handle.status().id, handle.summary());
         let listed = summary.members.get(&id).map(|member| &member.peer_urls);
         if let Some(listed) = listed.filter(|listed| **listed != self.present)
-            && summary.members.len() == 1
+            && has_one_voter(&summary)
             && self.present != self.previous
         {
             let (old, new) = (listed.join(","), self.present.join(","));
@@ -47,4 +47,9 @@ impl OwnAddress {
             notes::save_last_peer_urls(&dir, &self.present);
         }
     }
+}
+
+/// With more voters, another one has accepted the new address and records it.
+pub(super) fn has_one_voter(summary: &Summary) -> bool {
+    summary.member_infos.values().filter(|member| !member.standby).count() == 1
 }

@@ -111,9 +111,12 @@ pub(crate) async fn create_member(
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { state: ClusterState::Existing, .. } => {
             let agent = agent.filter(|_| config.has_list_for_token());
-            let joined = Box::pin(join_existing(config, tls, agent, phase)).await?;
+            let key = agent.map(|_| notes::first_key(dir)).transpose()?;
+            let joined = Box::pin(join_existing(config, tls, agent.zip(key.as_ref()), phase)).await?;
             crash_point!("join.found");
-            return create_joining_member(config, dir, joined, agent);
+            let member = create_joining_member(config, dir, joined, key)?;
+            notes::forget_first_key(dir)?;
+            return Ok(member);
         }
         Bootstrap::Static { members, token, .. } => {
             (with_ids(members.iter().map(name_and_urls).collect(), token), token)
@@ -145,17 +148,15 @@ async fn seek_cluster(
     agent: &Agent,
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
-    // The key is on disk before the machine registers, so its place belongs to this directory.
-    let key = config.discovery_service().map(|_| notes::founder_key(dir)).transpose()?;
-    let stored_id = key.as_ref().map(|key| MemberKey::new(&key.0).fingerprint());
+    let key = notes::first_key(dir)?;
     let own_urls = config.own_peer_urls();
-    let member = match Box::pin(agent.seek(phase, stored_id)).await? {
+    let member = match Box::pin(agent.seek(phase, fingerprint(&key))).await? {
         Outcome::Founders(member_id, members) => {
             notes::save_founded_by_token(dir)?;
             check_no_strangers(config, &own_urls, &members, tls).await?;
             let FoundingMember { identity, members } =
                 FoundingMember::new(config, own_urls, members, agent.token());
-            let identity = with_key_of_id(Identity { member_id, ..identity }, key);
+            let identity = with_key_of_id(Identity { member_id, ..identity }, Some(key));
             create_founder(config, dir, FoundingMember { identity, members })?
         }
         Outcome::ListAgrees => {
@@ -163,13 +164,11 @@ async fn seek_cluster(
             let members = with_ids(config.initial_cluster.iter().map(name_and_urls).collect(), agent.token());
             create_founder(config, dir, FoundingMember::new(config, own_urls, members, agent.token()))?
         }
-        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(agent))?,
+        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(key))?,
         Outcome::Forward(members) => return Err(StartError::Full { members }),
         Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
     };
-    if stored_id.is_some() {
-        notes::forget_founder_key(dir)?;
-    }
+    notes::forget_first_key(dir)?;
     Ok(member)
 }
 
@@ -198,11 +197,11 @@ fn create_founder(
 async fn join_existing(
     config: &Config,
     tls: &TlsPorts,
-    agent: Option<&Agent>,
+    agent: Option<(&Agent, &PrivateKey)>,
     phase: &watch::Sender<String>,
 ) -> Result<join::Joined, StartError> {
     let seek = async || match agent {
-        Some(agent) => match Box::pin(agent.seek(phase, None)).await? {
+        Some((agent, key)) => match Box::pin(agent.seek(phase, fingerprint(key))).await? {
             Outcome::Joined(joined) => Ok(Some(joined)),
             Outcome::Forward(members) => Err(StartError::Full { members }),
             Outcome::NotOffered(answers) => {
@@ -263,11 +262,11 @@ fn create_joining_member(
     config: &Config,
     dir: &DataDir,
     joined: join::Joined,
-    agent: Option<&Agent>,
+    key: Option<PrivateKey>,
 ) -> Result<RecoveredMember, StartError> {
     let join::Joined { cluster_id, member_id, members } = joined;
     let identity = new_identity(config, cluster_id, member_id, config.own_peer_urls());
-    let identity = with_key_of_id(identity, agent.and_then(Agent::take_newcomer_key));
+    let identity = with_key_of_id(identity, key);
     let state = State::joining(cluster_id, members, history_limits(config));
     initialize(dir, identity, state, HardState::default(), |_| ())
 }
@@ -291,9 +290,13 @@ pub(super) fn new_identity(
     }
 }
 
+fn fingerprint(key: &PrivateKey) -> u64 {
+    MemberKey::new(&key.0).fingerprint()
+}
+
 /// Replaces the random key of an identity, if its member ID is the fingerprint of the given one.
 fn with_key_of_id(identity: Identity, key: Option<PrivateKey>) -> Identity {
-    match key.filter(|key| MemberKey::new(&key.0).fingerprint() == identity.member_id) {
+    match key.filter(|key| fingerprint(key) == identity.member_id) {
         Some(key) => Identity { incarnation: identity.member_id, key, ..identity },
         None => identity,
     }
