@@ -7,7 +7,7 @@ from checking import BRIDGE, check, expect, expect_equal
 from checks_addresses import use_name_server
 from cluster import ROOT, free_port
 from edition import TOKEN, launchers, service_with_token
-from fleet import Fleet, new_token, wait_for, wait_for_log, wait_for_reserve
+from fleet import Fleet, new_token, plain_service, wait_for, wait_for_log, wait_for_reserve
 from hosts import Hosts
 from name_server import A, NameServer
 from operating import PATIENCE, Client, endpoints, quorate
@@ -34,17 +34,18 @@ def outlive_founder_at_url(ctx, url):
 
 @check("joining-token-at-etcd", timeout=300)
 def token_at_etcd(ctx):
-    """The service is an etcd with the v2 API, and then Debian's `etcd-discovery` in front of it."""
+    """The service is an etcd with the v2 API, and then Debian's `etcd-discovery` in front of it and of a Quorate."""
     etcd = ctx.etcd("registry").start()
     ctx.wait_healthy([etcd], PATIENCE)
     ctx.put(etcd, "/registry/token/_config/size", "1")
     outlive_founder_at_url(ctx, etcd.key("/registry/token"))
 
-    address = f"127.0.0.1:{free_port()}"
-    url = f"http://{address}"
-    start(ctx, "etcd-discovery", "discovery.etcd.io", "--addr", address, "--etcd", etcd.url, "--host", url)
-    wait_for(lambda: ctx.run("curl", "--silent", "--fail", f"{url}/health").returncode == 0, "etcd-discovery is healthy")
-    outlive_founder_at_url(ctx, new_token(ctx, url, 1))
+    for number, store in enumerate((etcd.url, plain_service(ctx)[1])):
+        address = f"127.0.0.1:{free_port()}"
+        url = f"http://{address}"
+        start(ctx, f"etcd-discovery{number}", "discovery.etcd.io", "--addr", address, "--etcd", store, "--host", url)
+        wait_for(lambda u=url: ctx.run("curl", "--silent", "--fail", f"{u}/health").returncode == 0, "etcd-discovery is healthy")
+        outlive_founder_at_url(ctx, new_token(ctx, url, 1))
 
 
 @check("joining-token-of-v3", timeout=300)
