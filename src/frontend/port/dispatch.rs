@@ -108,7 +108,9 @@ async fn respond_to(
     {
         return response::closing(unavailable(route, &error)); // the body was not read
     }
-    let checked = Checked::of(app, request.headers());
+    // `quorate status` must be able to ask a member why it has not got its bootstrap yet.
+    let is_exempt = matches!(route, Ok(Route::MemberStatus)) && app.member.bootstrap().is_none();
+    let checked = Checked::of(app, request.headers()).filter(|_| !is_exempt);
     if let Some(refused) = checked.filter(|checked| checked.is_refused) {
         return Box::pin(misdirected(app, request, refused)).await;
     }
