@@ -80,13 +80,15 @@ def like_etcd(ctx):
 def expect_writes(ctx, members, v3, v2):
     for member in members:
         expect_equal(attempt(member, "kv/put", PUT).status, v3, f"a v3 put on {member.name}")
-        expect_equal(ctx.http("PUT", member.key("/kept"), {"value": "1", "ttl": 600}).status, v2, f"a v2 write on {member.name}")
+        expect_equal(ctx.http("PUT", member.key("/kept"), {"value": "1", "ttl": 600}).status, 200, f"a renewal on {member.name}")
+        expect_equal(ctx.http("PUT", member.key("/other"), {"value": "1"}).status, v2, f"a v2 write on {member.name}")
 
 
 @check("alarms-hold-for-the-cluster")
 def whole_cluster(ctx):
     members = ctx.static_cluster(3)
-    ctx.put(members[0], "/kept", "1")
+    ctx.put(members[0], "/kept", "1", ttl=600)
+    ctx.put(members[0], "/other", "1")
     for kind, statuses, deletes in (("NOSPACE", (429, 507), 404), ("CORRUPT", (500, 503), 503)):
         for member in members:
             alarm(member, "ACTIVATE", kind)
