@@ -42,7 +42,7 @@ mod running;
 mod service;
 mod settings;
 #[cfg(test)]
-mod simulation;
+mod simulation_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "v3")]

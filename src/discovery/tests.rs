@@ -163,7 +163,7 @@ fn conflicting_registrations_are_found_before_registering() {
         (
             &[("a", "a=http://a:1,a=http://b:1")],
             "discovery: http://b:1 belongs to \"a=http://a:1,a=http://b:1\", and this member is \"b=http://b:1\"; \
-             correct its -initial-advertise-peer-urls",
+             correct its -initial-advertise-peer-urls. If that machine has left the address, give all machines a new token",
         ),
         // The key of a registration by etcd 0.4 is the member's name.
         (

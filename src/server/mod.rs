@@ -23,6 +23,8 @@ mod wiring;
 #[cfg(feature = "server")]
 pub use crate::logging::print_problem;
 pub use crate::member::{ServerError, StopCause};
+#[cfg(feature = "server")]
+pub(crate) use crate::transport::OTHER_ADDRESS;
 pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub(crate) use fleet::newcomer::NO_MEMBER_YET;

@@ -28,10 +28,10 @@ def set_flag(machine, flag, value):
     return machine
 
 
-def second_address(fleet, machine, network="10.99.0"):
-    """Adds an address to a machine. No other machine has a route to the default network."""
-    address = f"{network}.{100 + fleet.number(machine)}"
-    fleet.hosts.ip(*machine.prefix[1:], "ip", "addr", "add", f"{address}/24", "dev", "eth0")
+def second_address(fleet, machine):
+    """Adds an address to a machine, to which no other machine has a route."""
+    address = f"10.99.0.{100 + fleet.number(machine)}"
+    fleet.hosts.ip(*machine.prefix[1:], "ip", "addr", "add", f"{address}/32", "dev", "eth0")
     return f"{address}:{fleet.PEER_PORT}"
 
 
@@ -276,3 +276,19 @@ def mixed_releases(ctx):
             expect_one_cluster(fleet, fleet.machines)
             for machine in fleet.machines:
                 machine.kill()
+
+
+@check("upgrade-and-back-with-a-token", older=PREVIOUS)
+def upgrade_and_back(ctx):
+    """A machine is upgraded while it waits. Later, the older release continues with the IDs that the newer one has stored."""
+    fleet = Fleet(ctx)
+    first = fleet.create(program=ctx.programs["older"]).start()
+    wait_for_log([first], WAITING)
+    first.kill()
+    first.argv[0] = ctx.programs["quorate"]
+    expect_one_cluster(fleet, [first.start(), fleet.create().start(), fleet.create().start()])
+    for machine in fleet.machines:
+        machine.stop()
+        machine.argv[0] = ctx.programs["older"]
+    expect_one_cluster(fleet, [machine.start() for machine in fleet.machines])
+    fleet.expect_keys(["/formed"], [fleet.join()])

@@ -62,10 +62,10 @@ class Machines(Fleet):
 
     def create(self):
         name, [settings, _] = self.next_name(), blocks("Run a daemon on each machine")
-        settings = replaced(settings, ("http://10.0.0.9:4001/TOKEN", self.token), ("10.0.0.1:7001", "{peer}"))
+        settings = replaced(settings, ("http://10.0.0.9:4001/TOKEN", self.token))
         settings = replaced(settings, ("/etc/quorate/secret", self.secret_file))
         env = dict(line.split("=", 1) for line in settings.splitlines())
-        self.machines.append(self.ctx.member(name, env=env | {"ETCD_NAME": name, "ETCD_ADDR": "{client}"}))
+        self.machines.append(self.ctx.member(name, env=env | {"ETCD_NAME": name, "ETCD_ADDR": "{client}", "ETCD_PEER_BIND_ADDR": "{peer}"}))
         return self.machines[-1]
 
 

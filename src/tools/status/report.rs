@@ -2,11 +2,10 @@
 
 use crate::frontend::advice;
 use crate::net::url::HttpUrl;
-use crate::server::NO_MEMBER_YET;
+use crate::server::{NO_MEMBER_YET, OTHER_ADDRESS};
 use crate::text::printable;
 use crate::tls::is_about_secret;
 use crate::tools::table;
-use crate::transport::OTHER_ADDRESS;
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
