@@ -167,8 +167,8 @@ impl World {
             Some("services lost with a suspended or removed member")
         } else if self.network.is_cut(member.id, id) || self.network.is_cut(id, member.id) {
             Some("services lost in a partition")
-        } else if self.is_faulty(at) {
-            // Its false reports look like another history, so the leader may stop talking to it.
+        } else if self.is_faulty(at) && leader.split().is_some() {
+            // Its false reports look like another history, so the leader has stopped talking to it.
             Some("services lost with the faulty follower")
         } else {
             None
