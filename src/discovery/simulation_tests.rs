@@ -340,7 +340,7 @@ fn machines_with_a_token_form_one_cluster() {
     }
     println!("{outcomes:?}");
     let count = |outcome| outcomes.get(&outcome).copied().unwrap_or(0);
-    // Faults continue after the list is final, so many runs lose a majority of it.
+    // Disks are also lost after the list is final, so many runs lose a majority of its machines.
     assert!(count(Outcome::Formed) > count(Outcome::MajorityLost) + 100 * count(Outcome::NameTaken));
 }
 

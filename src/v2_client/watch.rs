@@ -274,7 +274,7 @@ impl Watcher {
     }
 }
 
-/// The error after which a client reads its keys again. `index` is that of the cluster now.
+/// The error that tells a client to read its keys again. `index` is the current index of the cluster.
 fn lost_history(cause: String, index: u64) -> Error {
     Error::Api(ApiError {
         code: HISTORY_CLEARED,

@@ -374,7 +374,7 @@ def import_from_a_wiped_etcd(ctx, is_unobserved):
 
 @check("sites-import-notices-a-lower-index")
 def import_with_a_lower_index(ctx):
-    """The etcd starts with an empty directory. Later, its index passes that of the copy."""
+    """The etcd starts with an empty directory. Later, its index grows higher than the index of the copy."""
     import_from_a_wiped_etcd(ctx, is_unobserved=False)
 
 

@@ -9,7 +9,7 @@ pub(super) enum Health {
     /// No check has succeeded yet, and too few have failed.
     Unknown,
     Up,
-    /// The time is that of the check that has decided it. The reason is that of a recent check.
+    /// The time says when the service went down. The reason comes from a recent check.
     Down {
         since_ms: u64,
         reason: String,
