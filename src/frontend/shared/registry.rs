@@ -59,38 +59,64 @@ pub(super) fn check_read(key: &Key, recursive: bool) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// An allowed write.
+pub(crate) struct CheckedWrite {
+    /// Creates the directory of the token or makes it permanent. If that directory exists, the write goes on.
+    pub(crate) first: Option<Command>,
+    /// The command to execute instead of the requested one.
+    pub(crate) command: Command,
+}
+
+impl CheckedWrite {
+    /// Executes the first step, and returns the command.
+    pub(crate) async fn prepare(self, app: &App) -> Result<Command, BackendError> {
+        let Some(first) = self.first else { return Ok(self.command) };
+        match app.member.write(first).await {
+            Err(BackendError::Store(StoreError { code: ErrorCode::NodeExist, .. })) | Ok(_) => {
+                Ok(self.command)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
 /// Checks a write. Returns the command to execute instead.
 pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, Refusal> {
+    let view = app.member.read(Consistency::Linearizable).await?;
+    Ok(judge_write(&view.store, command)?.prepare(app).await?)
+}
+
+/// Applies the rules to a write. Contains no I/O.
+pub(crate) fn judge_write(store: &Store, command: Command) -> Result<CheckedWrite, Refusal> {
     if let [name] = segments(command.key())[..]
         && let Some(token) = name.strip_suffix(ROOM_SUFFIX.as_bytes()).map(token_key)
         && let Command::Create { ttl, dir: false, .. } | Command::CompareAndSwap { ttl, .. } = command
     {
-        let view = app.member.read(Consistency::Linearizable).await?;
-        if ttl != Some(ROOM_TTL_SECONDS * 1000) || !view.store.contains(&token.child(b"_config")) {
+        if ttl != Some(ROOM_TTL_SECONDS * 1000) || !store.contains(&token.child(b"_config")) {
             return Err(UNCHANGEABLE);
         }
-        keep_token(app, &view.store, &token).await?;
-        return Ok(command);
+        return Ok(CheckedWrite { first: keep_token(store, token), command });
     }
 
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
-            let view = app.member.read(Consistency::Linearizable).await?;
-            let found = view.store.get(&key).map_err(BackendError::Store)?;
+            let found = store.get(&key).map_err(BackendError::Store)?;
             if !found.value().is_some_and(|found| is_same_machine(found, &value)) {
                 return Err(UNCHANGEABLE);
             }
-            return Ok(Command::Update { key, value, ttl: renewed_ttl(&found, ttl), refresh: false });
+            let command = Command::Update { key, value, ttl: renewed_ttl(&found, ttl), refresh: false };
+            return Ok(CheckedWrite { first: None, command });
         }
         Command::Delete { ref key, recursive: true, .. }
             if segments(key).len() == 1 && !is_above_tokens(key.as_bytes()) =>
         {
-            let view = app.member.read(Consistency::Linearizable).await?;
-            let size = view.store.get(&key.child(b"_config").child(b"size"));
+            let size = store.get(&key.child(b"_config").child(b"size"));
             let is_probe =
                 size.is_ok_and(|size| size.value().is_some_and(|size| size == PROBE_SIZE.as_bytes()));
-            let is_unused = view.store.children(key).count() == 1;
-            return if is_probe && is_unused { Ok(command) } else { Err(UNCHANGEABLE) };
+            let is_unused = store.children(key).count() == 1;
+            return (is_probe && is_unused)
+                .then_some(CheckedWrite { first: None, command })
+                .ok_or(UNCHANGEABLE);
         }
         Command::Set { key, value, dir: false, ttl, refresh: false } => (key, value, ttl, true),
         Command::Create { key, value, dir: false, ttl, .. } => (key, value, ttl, false),
@@ -105,10 +131,11 @@ pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, 
             } else {
                 parse_size(&String::from_utf8_lossy(&value)).map_err(invalid)?
             };
-            Ok(create_token(app, token, size).await?)
+            Ok(create_token(token, size))
         }
         [token, name] if name == b"_state" || !name.starts_with(b"_") => {
-            Ok(register(app, &token_key(token), Registration { key, value, ttl, can_renew }).await?)
+            let first = keep_token(store, token_key(token));
+            Ok(CheckedWrite { first, command: register(store, Registration { key, value, ttl, can_renew }) })
         }
         _ => Err(UNCHANGEABLE),
     }
@@ -146,17 +173,16 @@ fn token_key(token: &[u8]) -> Key {
     Key::parse(&[REGISTRY.as_bytes(), token].concat())
 }
 
-/// Creates the directory of a token, which expires if no machine registers. Returns the command that
-/// completes the token. It fails if the token exists.
-pub(crate) async fn create_token(app: &App, token: &[u8], size: u32) -> Result<Command, BackendError> {
+/// Creates the directory of a token, which expires if no machine registers, and then its size. That fails if the
+/// token exists.
+pub(crate) fn create_token(token: &[u8], size: u32) -> CheckedWrite {
     let key = token_key(token);
     let size_key = key.child(b"_config").child(b"size");
     let create = |key, value, dir, ttl| Command::Create { key, value, dir, ttl, refresh: false };
-    match app.member.write(create(key, Bytes::new(), true, Some(DAY_MS))).await {
-        Err(BackendError::Store(StoreError { code: ErrorCode::NodeExist, .. })) | Ok(_) => {}
-        Err(error) => return Err(error),
+    CheckedWrite {
+        first: Some(create(key, Bytes::new(), true, Some(DAY_MS))),
+        command: create(size_key, size.to_string().into(), false, None),
     }
-    Ok(create(size_key, size.to_string().into(), false, None))
 }
 
 struct Registration {
@@ -167,31 +193,25 @@ struct Registration {
     can_renew: bool,
 }
 
-/// Makes the token permanent. Returns the command that creates or renews the registration. It fails
-/// if there is a registration with another value.
-async fn register(app: &App, token: &Key, registration: Registration) -> Result<Command, BackendError> {
+/// Returns the command that creates or renews the registration. It fails if there is a registration with
+/// another value.
+fn register(store: &Store, registration: Registration) -> Command {
     let Registration { key, value, ttl, can_renew } = registration;
-    let view = app.member.read(Consistency::Linearizable).await?;
-    keep_token(app, &view.store, token).await?;
-    let found = view.store.get(&key).ok().filter(|found| can_renew && found.value() == Some(&value));
-    Ok(match found {
+    match store.get(&key).ok().filter(|found| can_renew && found.value() == Some(&value)) {
         Some(found) => {
             let compare = Compare { prev_value: Bytes::new(), prev_index: found.modified() };
             let ttl = renewed_ttl(&found, ttl);
             Command::CompareAndSwap { key, compare, value, ttl, refresh: true }
         }
         None => Command::Create { key, value, dir: false, ttl: ttl.map(at_least_a_day), refresh: false },
-    })
+    }
 }
 
-/// Makes a token permanent.
-async fn keep_token(app: &App, store: &Store, token: &Key) -> Result<(), BackendError> {
-    if store.get(token).is_ok_and(|token| token.expires()) {
-        // With `refresh`, watchers do not get this event. etcd would take it for a registration.
-        let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
-        app.member.write(keep).await?;
-    }
-    Ok(())
+/// Returns the command that makes a token permanent, unless it is.
+fn keep_token(store: &Store, token: Key) -> Option<Command> {
+    let expires = store.get(&token).is_ok_and(|token| token.expires());
+    // With `refresh`, watchers do not get this event. etcd would take it for a registration.
+    expires.then_some(Command::Update { key: token, value: Bytes::new(), ttl: None, refresh: true })
 }
 
 /// Returns the TTL of a registration after a renewal. One without a TTL never expires.

@@ -54,7 +54,7 @@ pub(crate) async fn new_token(
 /// Creates a token for a cluster of this size.
 pub(crate) async fn create(app: &App, size: u32) -> Result<String, BackendError> {
     let token = format!("{:032x}", rand::random::<u128>());
-    app.member.write(registry::create_token(app, token.as_bytes(), size).await?).await?;
+    app.member.write(registry::create_token(token.as_bytes(), size).prepare(app).await?).await?;
     Ok(token)
 }
 
