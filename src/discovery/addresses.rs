@@ -3,12 +3,8 @@
 use super::error::DiscoveryError;
 use super::join::DiscoveryRequest;
 use super::registrar::Registrar;
-use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use std::collections::BTreeMap;
-
-/// Upper bound of the URLs that members without a leader collect: an old and a new one for each member.
-const URLS_MAX: usize = 128;
 
 /// Updates the registration of this member if its peer URLs have changed. Returns the registered
 /// peer URLs by member id.
@@ -25,20 +21,29 @@ pub async fn exchange_addresses(
 ) -> Result<BTreeMap<u64, Vec<String>>, DiscoveryError> {
     let mut service = Registrar::new(&request.service, Timing::default())?;
     let (registry, _) = service.registry().await?;
-    if let Some(value) = registry.updated_value(request.member_id, &request.peer_urls) {
-        service.update(request.member_id, &value).await?;
+    for (id, value) in registry.updates(request.member_id, &request.peer_urls, moved_in) {
+        service.update(id, &value).await?;
         tracing::info!(url = registry.url, %value, "discovery: updated the address of this member");
     }
+    Ok(registry.addresses())
+}
 
-    let addresses = registry.addresses();
-    if let Some(cluster) = moved_in
-        && let Some(urls) = addresses.get(&cluster)
-        && !request.peer_urls.iter().all(|url| urls.contains(url))
-    {
-        // The newest addresses come first, because callers try them in this order.
-        let others = urls.iter().filter(|url| !request.peer_urls.contains(url)).take(URLS_MAX);
-        let urls: Vec<String> = request.peer_urls.iter().chain(others).cloned().collect();
-        service.update(cluster, &registration_value(CLUSTER_NAME, &urls)).await?;
+/// Turns the result of [`exchange_addresses`] into further URLs at which to look for each member. `listed` has the ID
+/// and the URLs of each member of the cluster, and whether it votes.
+pub(crate) fn hints<'a>(
+    mut registered: BTreeMap<u64, Vec<String>>,
+    cluster: u64,
+    (own_id, own_urls): (u64, &[String]),
+    listed: impl Iterator<Item = (u64, &'a [String], bool)> + Clone,
+) -> BTreeMap<u64, Vec<String>> {
+    let has_moved = listed.clone().any(|(id, urls, _)| id == own_id && urls != own_urls);
+    let is_listed = |url: &String| listed.clone().any(|(_, urls, _)| urls.contains(url));
+
+    // The registration of the cluster does not say which member has which address.
+    let mut unknown = registered.remove(&cluster).unwrap_or_default();
+    unknown.retain(|url| !own_urls.contains(url) && (has_moved || !is_listed(url)));
+    for (id, ..) in listed.filter(|(.., votes)| *votes) {
+        registered.entry(id).or_default().extend_from_slice(&unknown);
     }
-    Ok(addresses)
+    registered
 }

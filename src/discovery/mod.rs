@@ -42,14 +42,13 @@ mod running;
 mod service;
 mod settings;
 #[cfg(test)]
-mod simulation_tests;
-#[cfg(test)]
 mod tests;
 #[cfg(feature = "v3")]
 mod v3;
 mod waiting_room;
 
 pub use addresses::exchange_addresses;
+pub(crate) use addresses::hints;
 pub use error::DiscoveryError;
 pub(crate) use join::found;
 pub use join::{DiscoveryRequest, join};

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 /// The name in the registration of a running cluster; see `running`.
 pub(super) const CLUSTER_NAME: &str = "quorate-cluster";
 
+/// Upper bound of the URLs that members without a leader collect: an old and a new one for each member.
+const URLS_MAX: usize = 128;
+
 /// The name and the peer URLs of a member.
 pub type FoundMember = (String, Vec<String>);
 
@@ -177,6 +180,20 @@ impl Registry {
         let own = self.registrations.iter().find(|registration| registration.is_of(id))?;
         let (_, (name, _)) = own.member().ok()?;
         Some(registration_value(&name, peer_urls)).filter(|value| !same_member(&own.value, value))
+    }
+
+    /// Returns the registrations that a member with these URLs replaces: its own, and that of the cluster in which it
+    /// has moved.
+    pub(super) fn updates(&self, id: u64, peer_urls: &[String], moved_in: Option<u64>) -> Vec<(u64, String)> {
+        let of_cluster = moved_in.and_then(|cluster| {
+            let urls = self.addresses().remove(&cluster)?;
+            // The newest addresses come first, because callers try them in this order.
+            let others = urls.iter().filter(|url| !peer_urls.contains(url)).take(URLS_MAX);
+            let all: Vec<String> = peer_urls.iter().chain(others).cloned().collect();
+            let is_missing = !peer_urls.iter().all(|url| urls.contains(url));
+            is_missing.then(|| (cluster, registration_value(CLUSTER_NAME, &all)))
+        });
+        self.updated_value(id, peer_urls).map(|value| (id, value)).into_iter().chain(of_cluster).collect()
     }
 
     /// Returns the peer URLs of all valid registrations, by member id.

@@ -94,17 +94,12 @@ async fn ask_discovery_service(service: DiscoveryService, config: &Config, handl
         if status.leader != 0 {
             continue;
         }
-        let listed = |url: &String| summary.members.values().any(|member| member.peer_urls.contains(url));
         let has_moved = summary.members.get(&status.id).is_some_and(|own| own.peer_urls != request.peer_urls);
         match discovery::exchange_addresses(&request, has_moved.then_some(status.cluster_id)).await {
-            Ok(mut hints) => {
-                // The registration of the cluster does not say which member has which address.
-                let mut unknown = hints.remove(&status.cluster_id).unwrap_or_default();
-                unknown.retain(|url| !request.peer_urls.contains(url) && (has_moved || !listed(url)));
-                for voter in summary.members.values().filter(|member| !member.learner) {
-                    hints.entry(voter.id).or_default().extend_from_slice(&unknown);
-                }
-                peers.set_hints(hints);
+            Ok(registered) => {
+                let listed = summary.members.values().map(|it| (it.id, &it.peer_urls[..], !it.learner));
+                let own = (status.id, &request.peer_urls[..]);
+                peers.set_hints(discovery::hints(registered, status.cluster_id, own, listed));
             }
             Err(error) => {
                 tracing::warn!(error = %error.message(config.audience), "cannot look for members that have moved");
