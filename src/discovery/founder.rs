@@ -41,6 +41,11 @@ impl Founder {
         room: Option<&Room>,
         takes_stored_ids: bool,
     ) -> Result<Step, DiscoveryError> {
+        // This comes first, because a part of that list may already have the name or the address of this machine.
+        if let Some(machines) = room.map(|room| room.unregistered(registry)).filter(|all| !all.is_empty()) {
+            return Ok(Step::Register(machines));
+        }
+
         let derived =
             LocalMember { id: self.derived_id, name: &self.name, value: &self.value, is_stored: false };
         // An older release may have registered this machine.
@@ -58,9 +63,6 @@ impl Founder {
                 match visit {
                     Visit::Write(room) => Step::WriteRoom(room),
                     Visit::Wait(present) => Step::Wait { present, is_in_room: true },
-                    Visit::Register(all) => {
-                        Step::Register(all.into_iter().map(|it| (it.id, it.value)).collect())
-                    }
                 }
             }
         })

@@ -57,4 +57,4 @@ pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
 pub(crate) use running::{RunningCluster, await_token, read_size, read_token, register_cluster};
 pub use settings::{DiscoveryService, V3Settings};
-pub(crate) use waiting_room::{ROOM_HEADER, ROOM_SUFFIX, ROOM_TTL_SECONDS};
+pub(crate) use waiting_room::{ROOM_HEADER, ROOM_SUFFIX};

@@ -4,7 +4,7 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
-use super::waiting_room::{ROOM_HEADER, ROOM_SUFFIX, ROOM_TTL_SECONDS, Room};
+use super::waiting_room::{ROOM_HEADER, ROOM_SUFFIX, Room};
 use crate::net::{body, http};
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
@@ -16,6 +16,9 @@ use tokio::time::{Instant, sleep};
 
 /// Upper bound of a response, in bytes. This is enough for thousands of registrations.
 const MAX_RESPONSE: usize = 1 << 20;
+
+/// The default of [`Timing::request`].
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeouts and delays.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +41,7 @@ impl Default for Timing {
     fn default() -> Self {
         Self {
             first_contact: Duration::from_secs(30),
-            request: Duration::from_secs(5),
+            request: REQUEST_TIMEOUT,
             watch: Duration::from_secs(60),
             backoff_min: Duration::from_millis(500),
             backoff_max: Duration::from_secs(10),
@@ -64,6 +67,8 @@ pub(super) struct Service {
     started: Instant,
     /// Whether the service has ever said that it has waiting rooms.
     has_rooms: AtomicBool,
+    /// The index at which the token was created.
+    token_index: u64,
 }
 
 impl Service {
@@ -90,6 +95,7 @@ impl Service {
             contacted: false,
             started: Instant::now(),
             has_rooms: AtomicBool::new(false),
+            token_index: 0,
         })
     }
 
@@ -101,6 +107,7 @@ impl Service {
         else {
             return Err(missing);
         };
+        self.token_index = size.created_index;
         let text = size.value.unwrap_or_default();
         let Some(size) = parse_size(&text) else {
             return Err(DiscoveryError::SizeBad { url: self.display_url.clone(), size: text });
@@ -128,7 +135,9 @@ impl Service {
     pub(super) async fn room(&mut self) -> Result<(Room, Option<u64>), DiscoveryError> {
         Ok(match self.request(Method::GET, &format!("{ROOM_SUFFIX}?quorum=true"), None).await? {
             Reply::Node(node, _) => {
-                let room = serde_json::from_str(&node.value.unwrap_or_default()).unwrap_or_default();
+                // An operator may have deleted the token through the v3 API, and created it again.
+                let value = node.value.filter(|_| node.modified_index > self.token_index);
+                let room = serde_json::from_str(&value.unwrap_or_default()).unwrap_or_default();
                 (room, Some(node.modified_index))
             }
             _ => (Room::default(), None),
@@ -143,7 +152,8 @@ impl Service {
     ) -> Result<bool, DiscoveryError> {
         let condition =
             index.map_or_else(|| "prevExist=false".to_owned(), |index| format!("prevIndex={index}"));
-        let path = format!("{ROOM_SUFFIX}?{condition}&ttl={ROOM_TTL_SECONDS}");
+        let ttl = room.ttl_seconds().map(|seconds| format!("&ttl={seconds}")).unwrap_or_default();
+        let path = format!("{ROOM_SUFFIX}?{condition}{ttl}");
         let value = serde_json::to_string(room).expect("all keys are texts");
         Ok(matches!(self.request(Method::PUT, &path, Some(&value)).await?, Reply::Node(..)))
     }

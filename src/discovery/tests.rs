@@ -1,5 +1,7 @@
 //! Tests of the discovery client. Most of them use a service that returns prepared responses.
 
+mod simulation;
+
 use super::join::join_with;
 use super::registry::{LocalMember, Progress, Registry, parse_size, registration_value};
 use super::response::{Failure, HttpResponse, Reply};

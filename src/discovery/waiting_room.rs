@@ -7,10 +7,10 @@
 //! 2. Each machine that still runs sees this, and confirms its entry.
 //! 3. The confirmation that fills the last free place makes the list final. So all machines of the list were
 //!    running after the last one had arrived.
-//! 4. Each machine that sees the final list registers all of its machines.
+//! 4. Each machine that sees the final list registers all of its machines, even if it is not among them.
 //!
-//! The key expires soon after its last change, and the machines that still run arrive again. That removes the
-//! entries of the others.
+//! The key expires after a time without a change, and the machines that still run arrive again. That removes the
+//! entries of the others. A final list never expires, so that a half-written registration is always completed.
 //!
 //! The room only decides when machines register. The registrations alone decide who forms the cluster, so no
 //! state of the room can cause a split brain. The key is outside the directory of the token, because etcd's
@@ -18,6 +18,7 @@
 
 use super::error::DiscoveryError;
 use super::registry::{LocalMember, Registry, check_distinct};
+use super::service::REQUEST_TIMEOUT;
 use serde::{Deserialize, Serialize};
 
 /// The key of a room is that of its token with this suffix.
@@ -26,8 +27,9 @@ pub(crate) const ROOM_SUFFIX: &str = "_waiting";
 /// A discovery service that has waiting rooms sends this header with the size of a token.
 pub(crate) const ROOM_HEADER: &str = "x-quorate-waiting-room";
 
-/// A room expires this many seconds after its last change. All machines must confirm within this time.
-pub(crate) const ROOM_TTL_SECONDS: u64 = 10;
+/// A room expires this many seconds after its last change, so another machine must confirm within this time. That
+/// takes four requests, and one more that was under way.
+const ROOM_TTL_SECONDS: u64 = 6 * REQUEST_TIMEOUT.as_secs();
 
 /// Further machines do not enter. Otherwise, a crowd could keep all entries unconfirmed. It exceeds the size of
 /// any cluster.
@@ -41,7 +43,7 @@ pub(super) struct Room {
     pub(super) machines: Vec<Machine>,
     /// The number of registrations at the last arrival. Machines with etcd or 0.8.0 register without waiting.
     registered: usize,
-    is_final: bool,
+    pub(super) is_final: bool,
 }
 
 /// A machine in the room.
@@ -49,7 +51,7 @@ pub(super) struct Room {
 pub(super) struct Machine {
     pub(super) id: u64,
     /// The value of its registration.
-    pub(super) value: String,
+    value: String,
     is_confirmed: bool,
 }
 
@@ -60,8 +62,6 @@ pub(super) enum Visit {
     Write(Room),
     /// It reads the room again after a pause. This many machines are registered or seem to wait.
     Wait(usize),
-    /// It registers these machines.
-    Register(Vec<Machine>),
 }
 
 impl Machine {
@@ -75,13 +75,25 @@ impl Machine {
 }
 
 impl Room {
+    /// The TTL with which the room is written.
+    pub(super) fn ttl_seconds(&self) -> Option<u64> {
+        (!self.is_final).then_some(ROOM_TTL_SECONDS)
+    }
+
+    /// The machines of a final list that are not registered yet, while the token has free places.
+    pub(super) fn unregistered(&self, registry: &Registry) -> Vec<(u64, String)> {
+        let is_open = self.is_final && registry.registrations.len() < registry.size;
+        let machines = self.machines.iter().filter(|machine| is_open && machine.can_register(registry));
+        machines.map(|machine| (machine.id, machine.value.clone())).collect()
+    }
+
     /// Whether the room has this machine with its present name and URLs.
     pub(super) fn has(&self, local: LocalMember<'_>) -> bool {
         self.machines.iter().any(|machine| (machine.id, machine.value.as_str()) == (local.id, local.value))
     }
 
-    /// Decides for a machine that is not registered, while the token has free places. `has_entered` says that this
-    /// process has seen its own entry before.
+    /// Decides for a machine that is not registered, while the token has free places and nobody is
+    /// [unregistered](Self::unregistered). `has_entered` says that this process has seen its own entry before.
     ///
     /// # Errors
     /// Another running machine has the name, a URL or the data directory of this one.
@@ -93,9 +105,6 @@ impl Room {
     ) -> Result<Visit, DiscoveryError> {
         let mut next = self.clone();
         next.machines.retain(|machine| machine.can_register(registry));
-        if self.is_final && !next.machines.is_empty() {
-            return Ok(Visit::Register(next.machines));
-        }
         next.is_final = false;
 
         let registered = registry.registrations.len();

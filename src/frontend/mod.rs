@@ -41,6 +41,8 @@ pub use shared::access::jwt::Jwt;
 pub use shared::config::{EtcdVersion, ServeConfig};
 pub use shared::diversion::Diversion;
 pub(crate) use shared::peer_urls::check as check_peer_urls;
+#[cfg(test)]
+pub(crate) use shared::registry::judge_write as judge_registry_write;
 pub(crate) use shared::registry::parse_size as parse_cluster_size;
 pub use v2::legacy::{config_json, machines_json};
 #[cfg(feature = "v3")]

@@ -20,7 +20,7 @@ pub struct Identity {
     pub member_id: u64,
     /// Name of the member when the identity was written.
     pub name: String,
-    /// Peer URLs of the member when the identity was written.
+    /// Peer URLs with which the member has entered its cluster.
     pub peer_urls: Vec<String>,
     /// Fingerprint of the public key. With it, the cluster detects a member that lost its data
     /// directory.

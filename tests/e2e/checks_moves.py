@@ -1,5 +1,6 @@
 """Machines that have a wrong address, move or vanish before their cluster has ever reached them."""
 
+import json
 import shutil
 
 import gateway
@@ -9,6 +10,7 @@ from checks_upgrades import PREVIOUS
 from cluster import free_port
 from edition import TOKEN
 from fleet import NEVER, Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
+from replacements import SlowLinks
 
 WAITING = "discovery: waiting for"
 
@@ -229,6 +231,105 @@ def late_founder(ctx):
     expect_equal(len(fleet.listed()), 3, "the number of members")
 
 
+@check("moves-to-a-cluster-that-needs-its-vote")
+def needed_founder(ctx):
+    """A registered machine is off while the two others form the cluster. One of those is lost before it returns."""
+    service, _ = plain_service(ctx)
+    gateway.put(service, f"/_etcd/registry/{TOKEN}/_config/size", "3")
+    discovery = ("-discovery-endpoints", service.url, "-discovery-token", TOKEN)
+    fleet = Fleet(ctx, discovery=discovery, flags=("-self-healing=true",))
+    late = fleet.create().start()
+    wait_for_log([late], WAITING)
+    late.kill()
+    kept, lost = fleet.start(2)
+    fleet.write("/before")
+    wait_for(lambda: "quorate-cluster=" in str(gateway.pairs(service, "/_etcd/registry/")), "the cluster has registered")
+    lost.kill()
+    wait_for(lambda: not kept.healthy(), "the quorum is lost")
+    machines = [kept, move_to_another_port(late).start(), fleet.create().start()]
+    expect_one_cluster(fleet, machines)
+    fleet.expect_keys(["/before"], machines)
+
+
+def interrupt_registration(ctx, fleet, machines):
+    """Leaves the service as a power cut does after the first registration of a final list."""
+    for machine in machines:
+        wait_for_log([machine.start()], WAITING)
+    room = json.loads(ctx.http("GET", f"{fleet.token}_waiting").node["value"])
+    for machine in machines:
+        machine.kill()
+    lost = {"id": 7, "value": "lost=http://127.0.0.1:9", "is_confirmed": True}
+    room |= {"machines": [lost, *room["machines"]], "is_final": True}
+    index = ctx.http("GET", f"{fleet.token}_waiting").node["modifiedIndex"]
+    expect_equal(ctx.http("PUT", f"{fleet.token}_waiting", {"value": json.dumps(room), "prevIndex": index}).status, 200, "the final list")
+    expect_equal(ctx.http("PUT", f"{fleet.token}/7", {"value": lost["value"]}).status, 201, "the first registration")
+
+
+@check("moves-during-the-registration")
+def during_the_registration(ctx):
+    """The successor of the only registered machine has its name, and starts first."""
+    fleet = Fleet(ctx)
+    machines = [fleet.create(), fleet.create()]
+    interrupt_registration(ctx, fleet, machines)
+    successor = set_flag(fleet.create(), "-name", "lost")
+    successor.name = "lost"
+    wait_for_log([successor.start()], "registered as")
+    for machine in machines:
+        move_to_another_port(machine).start()
+    ctx.wait_healthy([*machines, successor], 60)
+    wait_for(lambda: len(fleet.ids(successor)) == 1 and fleet.ids(successor) != ["7"], "the successor has replaced the lost machine")
+    expect_one_cluster(fleet, [*machines, successor])
+
+
+@check("moves-of-the-only-founder")
+def only_founder(ctx):
+    """The machine moves between its registration and its first start as a member."""
+    fleet = Fleet(ctx, size=1)
+    machine, token = fleet.create(), fleet.token
+    set_flag(machine, "-discovery", new_token(ctx, token.rsplit("/", 1)[0], 2))
+    wait_for_log([machine.start()], WAITING)
+    machine.kill()
+    [entry] = json.loads(ctx.http("GET", f"{machine.argv[machine.argv.index('-discovery') + 1]}_waiting").node["value"])["machines"]
+    expect_equal(ctx.http("PUT", f"{token}/{entry['id']:x}", {"value": entry["value"]}).status, 201, "the registration")
+    move_to_another_port(set_flag(machine, "-discovery", token)).start()
+    expect_one_cluster(fleet, [machine])
+    fleet.expect_keys(["/formed"], [fleet.join()])
+
+
+@check("moves-with-a-slow-service", timeout=400, slow=True)
+def slow_service(ctx):
+    """Each request to the service takes 3 s."""
+    service, url = plain_service(ctx)
+    slow_port = SlowLinks(3).add(service.client_port)
+    fleet = Fleet(ctx, size=2, discovery=("-discovery", new_token(ctx, url, 2).replace(f":{service.client_port}/", f":{slow_port}/")))
+    fleet.start(2, patience=300)
+    expect_one_cluster(fleet, fleet.machines)
+
+
+@check("moves-over-bad-links", timeout=400, needs=[BRIDGE], slow=True)
+def bad_links(ctx):
+    """Each machine of the recommended fleet loses a tenth of the packets from the others. All correct their addresses."""
+    fleet = SecretFleet(ctx)
+    machines = start_with_wrong_addresses(fleet, 3)
+    for machine in machines:
+        fleet.drop_from_others(machine, "lossy", "numgen random mod 10 == 0")
+    correct(machines)
+    expect_one_cluster(fleet, machines)
+
+
+@check("moves-over-far-links", timeout=300, slow=True)
+def far_links(ctx):
+    """A round trip between members takes 150 ms. All machines correct their addresses."""
+    fleet, links = Fleet(ctx), SlowLinks(0.15)
+    machines = [set_flag(fleet.create(), "--initial-advertise-peer-urls", f"http://127.0.0.1:{free_port()}").start() for _ in range(3)]
+    wait_for(lambda: all((machine.data / "member/identity").exists() for machine in machines), "all are members")
+    for machine in machines:
+        machine.stop()
+        machine.peer_port = links.add(machine.peer_port)
+        set_flag(machine, "--initial-advertise-peer-urls", f"http://{right_address(machine)}").start()
+    expect_one_cluster(fleet, machines)
+
+
 @check("moves-of-the-only-voter")
 def only_voter(ctx):
     """Its standby is gone, but still listed."""
@@ -244,16 +345,10 @@ def only_voter(ctx):
 
 @check("moves-and-the-waiting-room")
 def waiting_room(ctx):
-    """Only a token has one, and it always expires. Neither a wrong value nor a namesake spoils it."""
+    """Only a token has one. Neither a wrong value nor a namesake spoils it."""
     fleet = Fleet(ctx)
     unknown = fleet.token[:-32] + "0" * 32
-    for token, form, code in (
-        (unknown, {"prevExist": "false", "ttl": "10"}, 403),
-        (fleet.token, {"prevExist": "false"}, 403),
-        (fleet.token, {"prevExist": "false", "ttl": "3600"}, 403),
-        (fleet.token, {"ttl": "10"}, 403),
-        (fleet.token, {"prevExist": "false", "ttl": "10"}, 201),
-    ):
+    for token, form, code in ((unknown, {"prevExist": "false"}, 403), (fleet.token, {}, 403), (fleet.token, {"prevExist": "false"}, 201)):
         expect_equal(ctx.http("PUT", f"{token}_waiting", form | {"value": "{"}).status, code, f"the status for {form}")
     first = fleet.create().start()
     wait_for_log([first], WAITING)

@@ -143,6 +143,46 @@ fn a_leader_asks_the_machines_of_its_list_that_do_not_follow_it() {
 }
 
 #[test]
+fn empty_machines_wait_longer_than_a_leader_needs_to_call_them() {
+    for election_timeout in [100, 1_000, 1_500, 5_000].map(Duration::from_millis) {
+        let settings = Settings { election_timeout, has_peers: false, can_forward: true };
+        let machine = || Machine::new(settings).with_list(["own", "a", "b"].map(str::to_owned).into());
+        let mut empty = machine();
+        empty.seek(Duration::ZERO, request(), 1);
+        let all_are_empty = NoAnswer { empty: vec!["a".into(), "b".into()], ..NoAnswer::default() };
+        let Action::Pause(wait) = empty.step(Duration::ZERO, Event::Unanswered(all_are_empty)) else {
+            panic!()
+        };
+
+        // The leader has left the list, and one of its calls gets no answer.
+        let mut leader = machine();
+        leader.resume(JoinRequest { peer_urls: vec!["leader".into()], ..request() });
+        let own = OwnState {
+            leader_contact: Some(Duration::ZERO),
+            is_on_probation: false,
+            peer_urls: vec!["leader".into()],
+            trusts_token: true,
+            lineage: Lineage::default(),
+            followers: Some(Vec::new()),
+        };
+        let (mut now, mut event, mut calls) = (Duration::ZERO, Event::Woke(Some(own.clone())), Vec::new());
+        while calls.len() < 2 {
+            let (time, next) = match leader.step(now, event) {
+                Action::Pause(time) => (time, Event::Woke(Some(own.clone()))),
+                Action::ReadToken { .. } => (Duration::ZERO, Event::Token(Err(String::new()))),
+                Action::Ask(question) => {
+                    calls.push(now);
+                    (question.limit.unwrap(), Event::Unanswered(NoAnswer::default()))
+                }
+                other => panic!("{other:?}"),
+            };
+            (now, event) = (now + time, next);
+        }
+        assert!(calls[0] + wait > calls[1], "{election_timeout:?}: {wait:?} for {calls:?}");
+    }
+}
+
+#[test]
 fn a_machine_that_has_given_way_asks_the_survivor_and_founds_nothing() {
     let mut machine = machine_with_list();
     machine.follow(CLUSTER, vec!["survivor".into()]);

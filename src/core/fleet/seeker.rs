@@ -286,6 +286,16 @@ impl Seeker {
             Verdict::Wait { reason } if known.only_joins && !answer.heals => {
                 return Action::Quit(Refusal::NotOffered(reason.clone()));
             }
+            // The cluster may have no quorum without this machine, which has the key of a place that was never used.
+            Verdict::Wait { .. }
+                if known.stored_id == Some(self.founder_id)
+                    && answer
+                        .members
+                        .iter()
+                        .any(|member| member.id == self.founder_id && !member.has_run) =>
+            {
+                return Action::Found { may_join_instead: false };
+            }
             Verdict::Wait { reason } => known.problem = format!("waiting for the running cluster: {reason}"),
             Verdict::Full { .. } if known.settings.can_forward => self.skips_token = true,
             Verdict::Full { .. } => return Action::Quit(Refusal::Full(answer.members.len())),

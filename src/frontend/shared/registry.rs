@@ -15,14 +15,13 @@
 //! | `_state` | created once, by etcd 0.4 |
 //! | the token itself | is deleted, if its size is 0 and no machine has registered |
 //!
-//! Beside each token, machines may create and swap the key `<token>_waiting`, with a short TTL. See
-//! `discovery::waiting_room`.
+//! Beside each token, machines may create and swap the key `<token>_waiting`. See `discovery::waiting_room`.
 //!
 //! A new token expires after a day, unless a machine has registered or waited by then.
 
 use super::access::Refusal;
 use super::app::App;
-use crate::discovery::{ROOM_SUFFIX, ROOM_TTL_SECONDS, parse_members};
+use crate::discovery::{ROOM_SUFFIX, parse_members};
 use crate::member::{BackendError, Consistency};
 use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, Store, StoreError};
 use bytes::Bytes;
@@ -90,9 +89,9 @@ pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, 
 pub(crate) fn judge_write(store: &Store, command: Command) -> Result<CheckedWrite, Refusal> {
     if let [name] = segments(command.key())[..]
         && let Some(token) = name.strip_suffix(ROOM_SUFFIX.as_bytes()).map(token_key)
-        && let Command::Create { ttl, dir: false, .. } | Command::CompareAndSwap { ttl, .. } = command
+        && let Command::Create { dir: false, .. } | Command::CompareAndSwap { .. } = command
     {
-        if ttl != Some(ROOM_TTL_SECONDS * 1000) || !store.contains(&token.child(b"_config")) {
+        if !store.contains(&token.child(b"_config")) {
             return Err(UNCHANGEABLE);
         }
         return Ok(CheckedWrite { first: keep_token(store, token), command });

@@ -154,9 +154,11 @@ async fn seek_cluster(
         Outcome::Founders(member_id, members) => {
             notes::save_founded_by_token(dir)?;
             check_no_strangers(config, &own_urls, &members, tls).await?;
+            // If the machine has moved since it registered, `OwnAddress` must find the URLs that the cluster lists.
+            let peer_urls = members[&member_id].1.clone();
             let FoundingMember { identity, members } =
                 FoundingMember::new(config, own_urls, members, agent.token());
-            let identity = with_key_of_id(Identity { member_id, ..identity }, Some(key));
+            let identity = with_key_of_id(Identity { member_id, peer_urls, ..identity }, Some(key));
             create_founder(config, dir, FoundingMember { identity, members })?
         }
         Outcome::ListAgrees => {

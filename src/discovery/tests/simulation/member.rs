@@ -1,0 +1,275 @@
+//! Runs the `Replica` of each member, a client that writes through it, and the tasks of `server::fleet`. A disk stores
+//! each write at once; the simulation of the core has the faults of disks.
+
+use super::service::Write;
+use super::transport::Connections;
+use super::{STEP_MS, World};
+use crate::discovery::registry::{CLUSTER_NAME, registration_value};
+use crate::fleet::{Claim, Token as DiscoveryToken};
+use crate::member::ids;
+use crate::replica::{
+    CommandVersions, Effect, HealingSettings, Input, LogPosition, LogWrite, MemberChange, MemberInfo,
+    Participation, Recovered, Replica, ReplicaConfig, Reply, State, Token,
+};
+use crate::store::{Command, HistoryLimits, Key};
+use raft::eraftpb::{Entry, HardState};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TICK_MS: u64 = 100;
+const LIMITS: HistoryLimits = HistoryLimits { events: 10, bytes: 1 << 16, v3_bytes: 1 << 16 };
+
+/// The data directory of a member.
+pub(super) struct Data {
+    pub(super) id: u64,
+    /// The checkpoint, at the base of the log.
+    pub(super) state: State,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+    /// The peer URLs of the last start.
+    peer_urls: Vec<String>,
+}
+
+impl Data {
+    pub(super) fn founding(id: u64, members: BTreeMap<u64, MemberInfo>) -> Self {
+        let peer_urls = members[&id].peer_urls.clone();
+        let state =
+            State::founding(ids::cluster_id(&members.keys().copied().collect::<Vec<_>>()), members, LIMITS);
+        let LogPosition { index, term } = LogPosition::FOUNDING;
+        let hard_state = HardState { term, commit: index, ..HardState::default() };
+        Self { id, state, entries: Vec::new(), hard_state, peer_urls }
+    }
+
+    pub(super) fn joining(
+        cluster: u64,
+        id: u64,
+        members: BTreeMap<u64, MemberInfo>,
+        peer_urls: Vec<String>,
+    ) -> Self {
+        let state = State::joining(cluster, members, LIMITS);
+        Self { id, state, entries: Vec::new(), hard_state: HardState::default(), peer_urls }
+    }
+
+    fn write(&mut self, write: LogWrite) {
+        if let Some(state) = write.install {
+            (self.state, self.entries) = (*state, Vec::new());
+        }
+        if let Some(first) = write.entries.first() {
+            self.entries.retain(|entry| entry.index < first.index);
+        }
+        self.entries.extend(write.entries);
+        self.hard_state = write.hard_state.unwrap_or_else(|| self.hard_state.clone());
+    }
+}
+
+/// A running member.
+pub(super) struct Member {
+    pub(super) id: u64,
+    /// Identifies the process.
+    pub(super) run: u64,
+    pub(super) replica: Replica,
+    pub(super) connections: Connections,
+    steps: u64,
+    is_announced: bool,
+    /// The request that `keep_described` or the client waits for, and the last acknowledged write when it was sent.
+    awaited: Option<(Token, Option<u64>)>,
+}
+
+fn key_of(write: u64) -> Key {
+    Key::parse(format!("/{write}").as_bytes())
+}
+
+impl World {
+    pub(super) fn member(&mut self, at: usize) -> &mut Member {
+        self.hosts[at].member.as_mut().unwrap()
+    }
+
+    pub(super) fn boot(&mut self, at: usize, data: Data) {
+        let (id, run) = (data.id, self.fresh());
+        let config = ReplicaConfig {
+            id,
+            session: run,
+            seed: run,
+            tick: Duration::from_millis(TICK_MS),
+            election_ticks: 10,
+            request_timeout: Duration::from_secs(5),
+            incarnation: self.hosts[at].key,
+            strict_reconfig: true,
+            hands_over: true,
+            log_held_bytes: u64::MAX,
+            quota_bytes: 0,
+            versions: CommandVersions::default(),
+        };
+        let (state, entries, hard_state) =
+            (data.state.clone(), data.entries.clone(), data.hard_state.clone());
+        let recovered =
+            Recovered { base: state.applied, state, entries, hard_state, clock: None, lost_entries: false };
+        let replica = Replica::new(config, recovered, Duration::from_millis(self.now)).unwrap();
+        let connections = Connections::default();
+        let member = Member { id, run, replica, connections, steps: 0, is_announced: false, awaited: None };
+        (self.hosts[at].data, self.hosts[at].member) = (Some(data), Some(member));
+    }
+
+    pub(super) fn input(&mut self, at: usize, input: Input) {
+        let now = Duration::from_millis(self.now);
+        let Some(member) = &mut self.hosts[at].member else { return };
+        member.replica.step(now, input);
+        let mut effects = Vec::new();
+        member.replica.flush(now).unwrap().in_order(|effect| effects.push(effect));
+        let mut persisted = None;
+        for effect in effects {
+            match effect {
+                Effect::Write(write) => {
+                    persisted = Some(Input::Persisted { number: write.number });
+                    self.hosts[at].data.as_mut().unwrap().write(write);
+                }
+                Effect::Send { to, outgoing } => self.send(at, to, outgoing),
+                Effect::SendSnapshot(snapshot) => self.send_snapshot(at, snapshot),
+                Effect::AskMembers => self.ask_members(at),
+                Effect::Reply(reply) => self.on_reply(at, reply),
+                Effect::Split => self.fail("two clusters"),
+                Effect::Participation(change) if matches!(change.now, Participation::Ended(_)) => {
+                    self.trace(at, change.now);
+                    return self.stop(at);
+                }
+                _ => {}
+            }
+        }
+        if let Some(input) = persisted {
+            self.input(at, input);
+        }
+    }
+
+    fn on_reply(&mut self, at: usize, reply: Reply) {
+        let (Reply::Write { token, .. }
+        | Reply::Announced { token }
+        | Reply::Changed { token, .. }
+        | Reply::Failed { token, .. }) = reply
+        else {
+            unreachable!("nobody has made such a request")
+        };
+        let awaited = self.member(at).awaited.take_if(|(awaited, _)| *awaited == token);
+        match reply {
+            Reply::Announced { .. } => self.member(at).is_announced = true,
+            Reply::Changed { result, .. } => self.answer_machine(at, token, &result.map(drop)),
+            Reply::Write { result: Ok(_), .. } => {
+                // A second cluster would lack a write of the first one.
+                let earlier = awaited.and_then(|(_, earlier)| earlier);
+                if earlier
+                    .is_some_and(|write| !self.member(at).replica.state().store.contains(&key_of(write)))
+                {
+                    self.fail("two clusters acknowledge writes");
+                }
+                (self.last_write, self.hosts[at].acknowledged_at) = (Some(token.0), self.now);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn run_member(&mut self, at: usize) {
+        let Some(member) = &mut self.hosts[at].member else { return };
+        member.steps += 1;
+        let uptime = member.steps * STEP_MS;
+        if uptime % 500 == STEP_MS {
+            self.keep_connections(at);
+        }
+        let tasks: [(u64, fn(&mut Self, usize)); 5] = [
+            (TICK_MS, |world, at| world.input(at, Input::Tick)),
+            (500, Self::make_request),
+            (1_000, Self::keep_registered),
+            (2_000, Self::follow_moved_peers),
+            (3_000, Self::exchange_addresses),
+        ];
+        for (interval, task) in tasks {
+            if uptime.is_multiple_of(interval) && self.hosts[at].member.is_some() {
+                task(self, at);
+            }
+        }
+    }
+
+    /// Makes the requests of `keep_described` and `OwnAddress`, and then those of a client.
+    fn make_request(&mut self, at: usize) {
+        let (token, last_write) = (Token(self.fresh()), self.last_write);
+        let (name, peer_urls, is_listed) =
+            (self.hosts[at].name(), self.hosts[at].peer_urls(), self.is_listed_rightly(at));
+        let host = &mut self.hosts[at];
+        let (Some(member), Some(data)) =
+            (host.member.as_mut().filter(|it| it.awaited.is_none()), &mut host.data)
+        else {
+            return;
+        };
+        let (id, state) = (member.id, member.replica.state());
+        let has_one_voter = state.members.values().filter(|member| !member.standby).count() == 1;
+        let input = if !member.is_announced {
+            Input::Announce { token, name, client_urls: peer_urls }
+        } else if has_one_voter && !is_listed && data.peer_urls != peer_urls {
+            self.seen.insert("the only voter has moved");
+            Input::Change { token, change: MemberChange::Move { id, peer_urls } }
+        } else if state.healing.is_none() && state.enabled_version != 0 {
+            let settings = HealingSettings { is_on: Some(true), ..HealingSettings::default() };
+            Input::Change { token, change: MemberChange::Configure { id, settings, only_if_unset: true } }
+        } else {
+            data.peer_urls = peer_urls;
+            let command = Command::Set {
+                key: key_of(token.0),
+                value: "".into(),
+                dir: false,
+                ttl: None,
+                refresh: false,
+            };
+            Input::Write { token, command }
+        };
+        member.awaited = Some((token, last_write));
+        self.input(at, input);
+    }
+
+    fn is_listed_rightly(&self, at: usize) -> bool {
+        let own =
+            self.hosts[at].member.as_ref().and_then(|member| member.replica.state().members.get(&member.id));
+        own.is_none_or(|own| own.peer_urls == self.hosts[at].peer_urls())
+    }
+
+    /// The conditions that `server::fleet::door` adds to those of the `Door`.
+    pub(super) fn may_admit(&self, at: usize, peer_urls: &[String]) -> bool {
+        let member = self.hosts[at].member.as_ref().unwrap();
+        let members = &member.replica.state().members;
+        let is_starting = self.hosts[at].data.as_ref().unwrap().peer_urls != self.hosts[at].peer_urls();
+        let lives = |id: u64| id == member.id || self.connected(at, id).is_some();
+        !(is_starting && members.values().filter(|member| !member.standby).count() == 1)
+            && !members.iter().any(|(id, info)| info.peer_urls == peer_urls && lives(*id))
+    }
+
+    /// A leader lets the token lead to its members.
+    fn keep_registered(&mut self, at: usize) {
+        let replica = &self.hosts[at].member.as_ref().unwrap().replica;
+        let state = replica.state();
+        if !replica.status().leads || state.healing.is_none() || !self.service.is_up() {
+            return;
+        }
+        let urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
+        let (id, value) = (state.cluster_id, registration_value(CLUSTER_NAME, &urls));
+        match self.service.owner().map_or(DiscoveryToken::Open, DiscoveryToken::Owned).claim(id, &urls) {
+            Claim::Holds => {}
+            Claim::Register => self.service.apply(&Write::Register(id, value)),
+            Claim::Update => self.service.apply(&Write::Update(id, value)),
+            Claim::Restore | Claim::Lost => self.fail("two lists"),
+        }
+    }
+
+    /// A member without a leader looks for the others at the token.
+    fn exchange_addresses(&mut self, at: usize) {
+        let (peer_urls, has_moved) = (self.hosts[at].peer_urls(), !self.is_listed_rightly(at));
+        let member = self.hosts[at].member.as_mut().unwrap();
+        if member.replica.status().leader != 0 || !self.service.is_up() {
+            return;
+        }
+        let (registry, state) = (self.service.registry(), member.replica.state());
+        for (id, value) in registry.updates(member.id, &peer_urls, has_moved.then_some(state.cluster_id)) {
+            self.service.apply(&Write::Update(id, value));
+        }
+        let listed = state.members.iter().map(|(id, info)| (*id, &info.peer_urls[..], !info.standby));
+        let hints =
+            crate::discovery::hints(registry.addresses(), state.cluster_id, (member.id, &peer_urls), listed);
+        member.connections.hints = hints;
+    }
+}

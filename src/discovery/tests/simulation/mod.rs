@@ -1,0 +1,334 @@
+//! Simulates the machines of one token, from their first start until they acknowledge writes.
+//!
+//! The decisions are those of the product: the rules and the store of the service, `Founder`, `fleet::Machine`, the
+//! `Door` and the `Replica`. These files play the sockets and the disks.
+//!
+//! For a while, machines stop, move, swap addresses, share a name, advertise a wrong address and are replaced. The
+//! service is slow, restarts and loses answers, and the network loses messages. At most one cluster may ever acknowledge
+//! a write. Then the operator corrects the settings, and each machine must acknowledge one.
+//!
+//!     SIM_FROM=1000 SIM_SEEDS=5000 cargo test --lib machines_with_a_token -- --nocapture
+//!     SIM_FROM=7 SIM_SEEDS=1 SIM_TRACE=1 cargo test --lib machines_with_a_token -- --nocapture
+
+mod member;
+mod process;
+mod service;
+mod transport;
+
+use member::{Data, Member};
+use process::Process;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use service::Service;
+use std::collections::{BTreeMap, BTreeSet};
+
+const STEP_MS: u64 = 50;
+
+/// The time that healthy machines may need, plus [`CALM_REQUESTS`] round trips to the service.
+const CALM_MS: u64 = 120_000;
+const CALM_REQUESTS: u64 = 400;
+
+/// A lost majority ends a run only after this time, in which a second cluster could form.
+const EXCUSE_AFTER_MS: u64 = 20_000;
+
+/// systemd starts a process again after this time.
+const RESTART_MS: u64 = 1_000;
+
+struct Host {
+    name: u64,
+    address: u64,
+    /// Differs from `address` if the settings are wrong. Nobody answers there.
+    advertised: u64,
+    /// The fingerprint of the key in its data directory.
+    key: u64,
+    data: Option<Data>,
+    process: Option<Process>,
+    member: Option<Member>,
+    stopped_at: u64,
+    /// When it last acknowledged a write.
+    acknowledged_at: u64,
+}
+
+impl Host {
+    fn new(name: u64, address: u64, key: u64) -> Self {
+        let (data, process, member) = (None, None, None);
+        Self {
+            name,
+            address,
+            advertised: address,
+            key,
+            data,
+            process,
+            member,
+            stopped_at: 0,
+            acknowledged_at: 0,
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("n{}", self.name)
+    }
+
+    fn peer_urls(&self) -> Vec<String> {
+        vec![url_of(self.advertised)]
+    }
+}
+
+fn url_of(address: u64) -> String {
+    format!("http://host{address}:7001")
+}
+
+struct World {
+    rng: ChaCha8Rng,
+    now: u64,
+    /// Whether the machines register as 0.8.0 does.
+    is_old: bool,
+    is_traced: bool,
+    is_calm: bool,
+    hosts: Vec<Host>,
+    service: Service,
+    network: transport::Network,
+    /// The key of the data directory that has started with each member ID.
+    owners: BTreeMap<u64, u64>,
+    /// The index of the service at which each key was lost.
+    losses: BTreeMap<u64, u64>,
+    /// The number of the last write that any member has acknowledged.
+    last_write: Option<u64>,
+    next_number: u64,
+    problem: Option<&'static str>,
+    /// The rare events of this run.
+    seen: BTreeSet<&'static str>,
+}
+
+impl World {
+    fn new(seed: u64, is_old: bool) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let size = [1, 2, 3, 3, 3, 5][rng.random_range(0..6)];
+        let count = size + rng.random_range(0..3);
+        // The slowest service answers just before the timeout of a request.
+        let round_trip_ms = [0, 0, 50, 150, 150, 150, 1_000, 4_500][rng.random_range(0..8)];
+        Self {
+            now: 0,
+            is_old,
+            is_traced: std::env::var_os("SIM_TRACE").is_some(),
+            is_calm: false,
+            hosts: (1..=count).map(|number| Host::new(number, number, 1_000 + number)).collect(),
+            service: Service::new(size as usize, round_trip_ms),
+            network: transport::Network::new(&mut rng),
+            owners: BTreeMap::new(),
+            losses: BTreeMap::new(),
+            last_write: None,
+            next_number: 2_000,
+            problem: None,
+            seen: BTreeSet::new(),
+            rng,
+        }
+    }
+
+    fn fresh(&mut self) -> u64 {
+        self.next_number += 1;
+        self.next_number
+    }
+
+    fn trace(&self, at: usize, what: impl std::fmt::Debug) {
+        if self.is_traced {
+            let Host { name, address, advertised, key, .. } = self.hosts[at];
+            println!("{} n{name} key {key} at {address} as {advertised}: {what:?}", self.now);
+        }
+    }
+
+    fn fail(&mut self, problem: &'static str) {
+        self.problem.get_or_insert(problem);
+    }
+
+    fn stop(&mut self, at: usize) {
+        self.trace(at, "stops");
+        let host = &mut self.hosts[at];
+        (host.member, host.stopped_at) = (None, self.now);
+        self.service.late.extend(host.process.take().and_then(|process| process.write_under_way()));
+    }
+
+    fn step(&mut self) -> Result<(), &'static str> {
+        self.now += STEP_MS;
+        self.service.pass(self.now);
+        self.deliver();
+        let first = self.rng.random_range(0..self.hosts.len());
+        for at in (first..self.hosts.len()).chain(0..first) {
+            self.run_process(at);
+            self.run_member(at);
+        }
+        self.problem.map_or(Ok(()), Err)
+    }
+
+    fn inject_fault(&mut self) {
+        let [at, other] = [(); 2].map(|()| self.rng.random_range(0..self.hosts.len()));
+        let (kind, fresh) = (self.rng.random_range(0..12), self.fresh());
+        self.trace(at, ("fault", kind));
+        match kind {
+            0 if !self.service.late.is_empty() => {
+                let write = self.service.late.swap_remove(self.rng.random_range(0..self.service.late.len()));
+                return self.service.apply(&write);
+            }
+            // The answer to a write is lost, so the process sends it again.
+            0 | 1 => {
+                return self
+                    .service
+                    .late
+                    .extend(self.hosts[at].process.as_ref().and_then(Process::write_under_way));
+            }
+            2 => return self.service.down_until = self.now + self.rng.random_range(0..40_000),
+            3 => (0..self.hosts.len()).for_each(|at| self.stop(at)),
+            4 => self.stop(other),
+            _ => self.stop(at),
+        }
+        if matches!(kind, 5 | 6) {
+            self.losses.insert(self.hosts[at].key, self.service.index());
+        }
+        let Host { name, address, .. } = self.hosts[at];
+        match kind {
+            4 => {
+                self.stop(at);
+                self.move_to(at, self.hosts[other].address);
+                self.move_to(other, address);
+            }
+            5 => self.hosts[at] = Host::new(name, address, fresh),
+            6 => self.hosts[at] = Host::new(fresh, fresh, fresh),
+            7 => self.move_to(at, fresh),
+            8 => self.hosts[at].name = self.hosts[other].name,
+            9 => self.hosts[at].advertised = fresh,
+            _ => {}
+        }
+    }
+
+    fn move_to(&mut self, at: usize, address: u64) {
+        (self.hosts[at].address, self.hosts[at].advertised) = (address, address);
+    }
+
+    /// The moment between the final list and its last registration is short, so random faults would rarely hit it.
+    fn interrupt_registration(&mut self) {
+        self.seen.insert("all machines stop while they register");
+        (0..self.hosts.len()).for_each(|at| self.stop(at));
+        self.service.down_until = self.now + 60_000;
+        self.inject_fault();
+    }
+
+    fn run_faults(&mut self) -> Result<(), &'static str> {
+        let pace = 1 + self.service.round_trip_ms / 500;
+        let [starts_every, fault_every] =
+            [[3, 20, 60], [10, 40, 100]].map(|all| all[self.rng.random_range(0..3)] * pace);
+        let mut interrupts = self.rng.random_range(0..4) == 0;
+        for _ in 0..self.rng.random_range(100..500) * pace {
+            let at = self.rng.random_range(0..self.hosts.len());
+            if self.rng.random_range(0..starts_every) == 0 {
+                self.start(at);
+            }
+            if self.rng.random_range(0..fault_every) == 0 {
+                self.inject_fault();
+            }
+            if interrupts && (1..self.service.size).contains(&self.service.registry().registrations.len()) {
+                interrupts = false;
+                self.interrupt_registration();
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    fn correct_settings(&mut self) {
+        for at in 0..self.hosts.len() {
+            let Host { name, address, advertised, .. } = self.hosts[at];
+            let shares_name = self.hosts[..at].iter().any(|other| other.name == name);
+            if shares_name || advertised != address {
+                self.stop(at);
+                self.move_to(at, address);
+            }
+            if shares_name {
+                self.hosts[at].name = self.fresh();
+            }
+        }
+        self.is_calm = true;
+    }
+
+    fn run(&mut self) -> Result<Outcome, &'static str> {
+        self.run_faults()?;
+        self.correct_settings();
+        let began = self.now.max(self.service.down_until);
+        while self.now < began + CALM_MS + CALM_REQUESTS * self.service.round_trip_ms {
+            for at in 0..self.hosts.len() {
+                if self.now >= self.hosts[at].stopped_at + RESTART_MS {
+                    self.start(at);
+                }
+            }
+            self.step()?;
+            if self.hosts.iter().all(|host| host.acknowledged_at > began) {
+                return Ok(Outcome::Formed);
+            }
+            if self.now > began + EXCUSE_AFTER_MS && self.has_lost_majority() {
+                return Ok(Outcome::MajorityLost);
+            }
+        }
+        let has_formed = self.hosts.iter().any(|host| host.acknowledged_at > began);
+        Err(if has_formed { "a machine does not join" } else { "no cluster forms" })
+    }
+
+    /// Looks at the voters of the member that has applied the most. If none has a state, it looks at a complete token.
+    fn has_lost_majority(&self) -> bool {
+        let states = self.hosts.iter().filter_map(|host| Some(host.member.as_ref()?.replica.state()));
+        let groups = match states
+            .filter(|state| state.applied.index > 0)
+            .max_by_key(|state| state.applied.index)
+        {
+            Some(state) => vec![state.membership.voters.clone(), state.membership.voters_outgoing.clone()],
+            None => {
+                self.service.owner().map(|owner| owner.founders.into_keys().collect()).into_iter().collect()
+            }
+        };
+        let is_lost = |id: &&u64| self.losses.contains_key(self.owners.get(id).unwrap_or(id));
+        groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    /// Each machine has acknowledged a write of the one cluster.
+    Formed,
+    /// Too many voters of a final list, or of the cluster, have lost their data. The manual names the way out.
+    MajorityLost,
+}
+
+#[test]
+fn machines_with_a_token_form_one_cluster() {
+    let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse().ok());
+    let (first, count): (u64, u64) = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(100));
+    let (mut outcomes, mut seen, mut failures) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    for seed in first..first + count {
+        let mut world = World::new(seed, false);
+        match world.run() {
+            Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
+            Err(problem) => failures.push((seed, problem)),
+        }
+        for event in world.seen {
+            *seen.entry(event).or_insert(0) += 1;
+        }
+    }
+    println!("{outcomes:?} {seen:#?}");
+    assert_eq!(failures, []);
+    if count >= 100 {
+        assert!(outcomes[&Outcome::Formed] * 10 > count * 6, "too many seeds lose a majority");
+        assert_eq!(seen.len(), 5, "a rare event has not occurred");
+    }
+}
+
+#[test]
+fn the_rules_of_0_8_0_fail_both_checks() {
+    let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
+    for seed in 0..100 {
+        if let Err(problem) = World::new(seed, true).run()
+            && missing.remove(problem)
+            && missing.is_empty()
+        {
+            return;
+        }
+    }
+    panic!("no seed shows {missing:?}");
+}

@@ -1,0 +1,314 @@
+//! Carries out the actions of the `Machine` and the `Founder` of each process, as `server::fleet::agent` and
+//! `discovery::join` do. Each request to the service takes one round trip.
+
+use super::member::Data;
+use super::service::Write;
+use super::{STEP_MS, World};
+use crate::discovery::DiscoveryError;
+use crate::discovery::founder::{Founder, Step};
+use crate::discovery::registry::{FoundMember, Registry, registration_value};
+use crate::fleet::{
+    Action, Door, Event, JoinRequest, Judgement, Machine, NoAnswer, OwnState, Question, Settings, Token,
+    Verdict,
+};
+use crate::member::ids;
+use crate::replica::{self, COMMAND_VERSION, ChangeError, Input, MemberInfo};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A question ends after this time if no member answers.
+const QUESTION_MS: u64 = 3_000;
+
+/// The pause between two reads of the waiting room.
+const POLL_MS: u64 = 250;
+
+pub(super) struct Process {
+    machine: Machine,
+    founder: Founder,
+    /// See [`Action::Found`].
+    may_join_instead: bool,
+    task: Task,
+    /// When the task ends.
+    due: u64,
+}
+
+#[derive(Debug)]
+enum Task {
+    Wake,
+    Report(Event),
+    ReadToken {
+        is_needed: bool,
+    },
+    /// A member has proposed the change that this request needs.
+    Proposed(replica::Token, Box<JoinRequest>),
+    ReadRegistry,
+    ReadRoom(Registry),
+    Write(Vec<Write>),
+}
+
+impl Process {
+    pub(super) fn write_under_way(&self) -> Option<Write> {
+        if let Task::Write(writes) = &self.task { writes.first().cloned() } else { None }
+    }
+}
+
+impl World {
+    fn time(&self) -> Duration {
+        Duration::from_millis(self.now)
+    }
+
+    fn process(&mut self, at: usize) -> &mut Process {
+        self.hosts[at].process.as_mut().unwrap()
+    }
+
+    fn request(&self, at: usize) -> JoinRequest {
+        let (name, peer_urls) = (self.hosts[at].name(), self.hosts[at].peer_urls());
+        JoinRequest {
+            name,
+            peer_urls,
+            command_version: COMMAND_VERSION,
+            may_be_standby: true,
+            ..JoinRequest::default()
+        }
+    }
+
+    pub(super) fn start(&mut self, at: usize) {
+        if self.hosts[at].process.is_some() {
+            return;
+        }
+        let (request, stored_id) = (self.request(at), (!self.is_old).then_some(self.hosts[at].key));
+        let (name, value) = (request.name.clone(), registration_value(&request.name, &request.peer_urls));
+        let derived_id = ids::member_id(&request.peer_urls, "token");
+        let founder = Founder { name, value, derived_id, stored_id, has_entered: false };
+        let settings =
+            Settings { election_timeout: Duration::from_secs(1), has_peers: false, can_forward: false };
+        let mut machine = Machine::new(settings);
+        machine.set_stored_id(stored_id);
+        self.hosts[at].process =
+            Some(Process { machine, founder, may_join_instead: false, task: Task::Wake, due: 0 });
+        if let Some(data) = self.hosts[at].data.take() {
+            return self.become_member(at, data);
+        }
+        let (id, now) = (stored_id.unwrap_or_else(|| self.fresh()), self.time());
+        let action =
+            self.process(at).machine.seek(now, JoinRequest { id, derived_id, ..request }, derived_id);
+        self.begin(at, action);
+    }
+
+    fn become_member(&mut self, at: usize, data: Data) {
+        let (id, incarnation, cluster) = (data.id, self.hosts[at].key, Some(data.state.cluster_id));
+        self.trace(at, ("starts as member", id));
+        if *self.owners.entry(id).or_insert(incarnation) != incarnation {
+            self.fail("two data directories have one place");
+        }
+        self.boot(at, data);
+        let request = JoinRequest { cluster, id, incarnation, ..self.request(at) };
+        let action = self.process(at).machine.resume(request);
+        self.begin(at, action);
+    }
+
+    fn schedule(&mut self, at: usize, task: Task, after_ms: u64) {
+        let due = self.now + after_ms;
+        let process = self.process(at);
+        (process.task, process.due) = (task, due);
+    }
+
+    /// A read of the registry takes two requests.
+    fn call_service(&mut self, at: usize, task: Task, pause_ms: u64) {
+        let requests = if matches!(task, Task::ReadRegistry | Task::ReadToken { .. }) { 2 } else { 1 };
+        let jitter = self.rng.random_range(0..=2 * STEP_MS);
+        self.schedule(at, task, pause_ms + requests * self.service.round_trip_ms + jitter);
+    }
+
+    fn begin(&mut self, at: usize, action: Action) {
+        if !matches!(action, Action::Pause(_)) {
+            self.trace(at, &action);
+        }
+        match action {
+            Action::Pause(time) => self.schedule(at, Task::Wake, time.as_millis() as u64),
+            Action::ReadToken { is_needed } => self.call_service(at, Task::ReadToken { is_needed }, 0),
+            Action::Ask(question) => self.ask(at, *question),
+            Action::Found { may_join_instead } => {
+                self.process(at).may_join_instead = may_join_instead;
+                self.call_service(at, Task::ReadRegistry, 0);
+            }
+            Action::Join { cluster, id, members } => {
+                self.seen.insert("a machine joins a running cluster");
+                self.become_member(at, Data::joining(cluster, id, members, self.hosts[at].peer_urls()));
+            }
+            Action::Introduce(members) => self.tell(at, Input::Introduced { members }),
+            Action::ReportRefusal => self.tell(at, Input::Refused),
+            Action::ReportSplit(_) => self.fail("two clusters"),
+            Action::Quit(_) => self.stop(at),
+            Action::JoinThroughClientPort { .. } | Action::Forward { .. } | Action::Restart => {
+                unreachable!("all members offer the protocol, and no machine forwards")
+            }
+        }
+    }
+
+    fn tell(&mut self, at: usize, input: Input) {
+        self.schedule(at, Task::Wake, 0);
+        self.input(at, input);
+    }
+
+    pub(super) fn run_process(&mut self, at: usize) {
+        let (now, is_up) = (self.now, self.service.is_up());
+        let Some(process) = self.hosts[at].process.as_mut().filter(|process| process.due <= now) else {
+            return;
+        };
+        let event = match std::mem::replace(&mut process.task, Task::Wake) {
+            Task::Wake => Event::Woke(self.own_state(at)),
+            Task::Report(event) => event,
+            Task::Proposed(..) => Event::Unanswered(NoAnswer::default()),
+            Task::ReadToken { is_needed: false } if !is_up => Event::Token(Err("it is down".to_owned())),
+            task if !is_up => return self.call_service(at, task, 500),
+            Task::ReadToken { .. } => {
+                Event::Token(Ok(self.service.owner().map_or(Token::Open, Token::Owned)))
+            }
+            Task::ReadRegistry => return self.call_service(at, Task::ReadRoom(self.service.registry()), 0),
+            Task::ReadRoom(registry) => return self.decide(at, &registry),
+            Task::Write(mut writes) => {
+                self.service.apply(&writes.remove(0));
+                let next = if writes.is_empty() { Task::ReadRegistry } else { Task::Write(writes) };
+                return self.call_service(at, next, 0);
+            }
+        };
+        let now = self.time();
+        let action = self.process(at).machine.step(now, event);
+        self.begin(at, action);
+    }
+
+    fn decide(&mut self, at: usize, registry: &Registry) {
+        let (room, index) = self.service.room().unzip();
+        let step = self.process(at).founder.next_step(registry, Some(&room.unwrap_or_default()), true);
+        self.trace(at, &step);
+        match step {
+            Ok(Step::Register(all)) => {
+                self.check_final_list(&all);
+                let writes = all.into_iter().map(|(id, value)| Write::Register(id, value)).collect();
+                self.call_service(at, Task::Write(writes), 0);
+            }
+            Ok(Step::WriteRoom(room)) => {
+                self.call_service(at, Task::Write(vec![Write::Room(room, index)]), 0)
+            }
+            Ok(Step::Wait { .. }) => self.call_service(at, Task::ReadRegistry, POLL_MS),
+            Ok(Step::Start(id, members)) => self.found(at, id, members),
+            Err(DiscoveryError::Full { .. }) if self.process(at).may_join_instead => {
+                self.schedule(at, Task::Wake, 500)
+            }
+            Err(_) => self.stop(at),
+        }
+    }
+
+    fn found(&mut self, at: usize, id: u64, members: BTreeMap<u64, FoundMember>) {
+        let info = |(id, (name, peer_urls))| (id, MemberInfo { name, peer_urls, ..MemberInfo::default() });
+        let members = members.into_iter().map(info).collect();
+        self.become_member(at, Data::founding(id, members));
+    }
+
+    /// A machine that has vanished before another one arrived must have freed its place.
+    fn check_final_list(&mut self, list: &[(u64, String)]) {
+        let last_arrival = list.iter().filter_map(|(id, _)| self.service.arrivals.get(id)).max().copied();
+        let mut losses =
+            list.iter().filter_map(|(id, _)| Some((self.losses.get(id)?, self.service.arrivals.get(id)?)));
+        if losses.any(|(loss, arrival)| Some(*loss.max(arrival)) < last_arrival) {
+            self.fail("a machine that has vanished keeps its place");
+        }
+        let has_waited = |(key, loss): (&u64, &u64)| {
+            self.service.arrivals.contains_key(key) && Some(*loss) < self.service.final_at
+        };
+        if self.losses.iter().any(has_waited) {
+            self.seen.insert("a waiting machine is lost");
+        }
+    }
+
+    fn own_state(&self, at: usize) -> Option<OwnState> {
+        let replica = &self.hosts[at].member.as_ref()?.replica;
+        let state = replica.state();
+        let answers = |id: u64| replica.outlook().is_none_or(|outlook| outlook.silence_of(id).is_zero());
+        let followers = state.members.iter().filter(|(id, _)| answers(**id));
+        let searches = replica.status().leads && state.healing.is_some();
+        Some(OwnState {
+            leader_contact: replica.last_leader_contact().map(|at| self.time().saturating_sub(at)),
+            is_on_probation: replica.is_on_probation(),
+            peer_urls: state.members.values().flat_map(|info| info.peer_urls.clone()).collect(),
+            trusts_token: true,
+            lineage: state.lineage(),
+            followers: searches.then(|| followers.flat_map(|(_, info)| info.peer_urls.clone()).collect()),
+        })
+    }
+
+    /// `None` unless the host runs a member with a state.
+    fn door(&self, at: usize) -> Option<Door<'_>> {
+        let member = self.hosts[at].member.as_ref()?;
+        let (replica, state) = (&member.replica, member.replica.state());
+        (state.applied.index > 0).then(|| Door {
+            cluster: state.cluster_id,
+            id: member.id,
+            lineage: state.lineage(),
+            members: &state.members,
+            removed: &state.removed,
+            healing: state.healing,
+            enabled_version: state.enabled_version,
+            has_users: false,
+            applied: state.applied.index,
+            outlook: replica.outlook().map(|outlook| &**outlook),
+            is_current: replica.status().healthy,
+            is_unfit: replica.is_on_probation(),
+            is_split: replica.split().is_some(),
+            is_certified: false,
+        })
+    }
+
+    /// Asks the members in turn until one decides. A healthy member stands for one that can make a linearizable read.
+    fn ask(&mut self, at: usize, question: Question) {
+        let Question { request, mut urls, .. } = question;
+        urls.shuffle(&mut self.rng);
+        let (mut event, mut after_ms) = (Event::Unanswered(NoAnswer::default()), QUESTION_MS);
+        for url in urls {
+            let Some(other) = self.host_at(&url).filter(|_| !self.loses_message()) else { continue };
+            let Some(door) = self.door(other) else { continue };
+            let verdict = match (door.answer_at_once(&request), door.judge(&request)) {
+                (Some(verdict), _) => verdict,
+                (None, Judgement::Answer(verdict)) if door.is_current => verdict,
+                (None, Judgement::Propose(change))
+                    if door.is_current && self.may_admit(other, &request.peer_urls) =>
+                {
+                    let token = replica::Token(self.fresh());
+                    self.schedule(at, Task::Proposed(token, Box::new(request)), QUESTION_MS);
+                    return self.input(other, Input::Change { token, change });
+                }
+                _ => Verdict::Wait { reason: String::new() },
+            };
+            let answer = Box::new(door.answer(&request, verdict));
+            let is_decision = answer.is_decision();
+            event = Event::Answered { url, answer, paths: BTreeMap::new() };
+            if is_decision {
+                after_ms = STEP_MS;
+                break;
+            }
+        }
+        self.schedule(at, Task::Report(event), after_ms);
+    }
+
+    /// The member at `at` has applied a change. If a machine has asked for it, the member answers that machine.
+    pub(super) fn answer_machine(
+        &mut self,
+        at: usize,
+        token: replica::Token,
+        result: &Result<(), ChangeError>,
+    ) {
+        let asker =
+            self.hosts.iter().enumerate().find_map(|(asker, host)| match &host.process.as_ref()?.task {
+                Task::Proposed(own, request) if *own == token => Some((asker, request)),
+                _ => None,
+            });
+        let (Some((asker, request)), Some(door)) = (asker, self.door(at)) else { return };
+        let answer = Box::new(door.answer(request, door.conclude(request, result)));
+        let event =
+            Event::Answered { url: super::url_of(self.hosts[at].address), answer, paths: BTreeMap::new() };
+        self.schedule(asker, Task::Report(event), STEP_MS);
+    }
+}
