@@ -137,3 +137,18 @@ def restore_again(ctx):
         ctx.wait_healthy([new])
         expect_equal(ctx.get(new, "/backup").node["value"], "second", "the key from the second backup")
         new.kill()
+
+
+@check("backup-of-a-replaced-directory", timeout=60)
+def backup_of_a_replaced_directory(ctx):
+    """A wiped member with the same cluster ID answers at the address of the directory."""
+    [member] = ctx.static_cluster(size=1)
+    ctx.put(member, "/before", "v")
+    member.stop()
+    old, file = member.data.rename(ctx.dir / "old"), ctx.dir / "keys.gz"
+    ctx.wait_healthy([member.start()])
+    ctx.put(member, "/after", "v")
+    saved = ctx.run(ctx.programs["quorate"], "backup", "--data-dir", old, "--out", file, env=ctx.client_settings)
+    expect_equal((saved.returncode, "was bootstrapped separately" in saved.stderr), (0, True), saved.stderr)
+    keys = ctx.run(ctx.programs["quorate"], "check", "--json", file).stdout
+    expect("/before" in keys and "/after" not in keys, f"the keys of the backup: {keys}")

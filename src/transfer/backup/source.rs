@@ -3,7 +3,8 @@
 use super::MAGIC;
 use super::error::BackupError;
 use super::read::BackupReader;
-use crate::member::BackendError;
+use super::stopped::stopped_state;
+use crate::member::{BackendError, bootstrap_of};
 use crate::net::body;
 use crate::proto::state::record::Body;
 use crate::storage::Owner;
@@ -30,6 +31,8 @@ pub(crate) struct Source<'a> {
     pub(crate) local: bool,
     /// Members of other clusters are skipped.
     pub(crate) cluster_id: Option<u64>,
+    /// So are members of another bootstrap, unless this is 0.
+    bootstrap: u64,
     pub(crate) audience: Audience,
     warn: fn(&str),
 }
@@ -41,6 +44,7 @@ impl<'a> Source<'a> {
             endpoints: client.endpoint_names(),
             local: false,
             cluster_id: None,
+            bootstrap: 0,
             audience: Audience::Operator,
             warn,
         }
@@ -62,6 +66,8 @@ impl<'a> Source<'a> {
             }
         };
         self.cluster_id = Some(owner.cluster_id);
+        // If the member does not run, a wiped cluster with the same ID may answer at its addresses.
+        self.bootstrap = stopped_state(data_dir).map_or(0, |state| bootstrap_of(&state.foundings));
         if !has_endpoints && !owner.client_urls.is_empty() {
             self.endpoints.clear();
         }
@@ -128,6 +134,12 @@ impl<'a> Source<'a> {
                 "it is in cluster {:x}, but the data directory in {expected:x}",
                 head.cluster_id
             ));
+        }
+        let bootstrap = head.membership.map_or(0, |membership| bootstrap_of(&membership.foundings));
+        if bootstrap != 0 && ![0, bootstrap].contains(&self.bootstrap) {
+            return Err(
+                "it has the cluster ID of the data directory, but was bootstrapped separately".to_owned()
+            );
         }
         if let Some(omitted) =
             response.headers().get(super::OMITTED_HEADER).and_then(|text| text.to_str().ok())
