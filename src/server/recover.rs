@@ -55,6 +55,13 @@ impl fmt::Display for RecoveryPlan {
             out,
             "Writes that only the missing members have stored are lost, even if they were acknowledged."
         )?;
+        for removed in &self.survivors.removed_with_more {
+            writeln!(
+                out,
+                "Warning: the removed member {removed} has a newer log, whose last writes are lost too. To keep them, stop \
+                 it first, and save its data with `quorate backup --data-dir`."
+            )?;
+        }
         writeln!(out, "If the missing members still run elsewhere, there will be two clusters.")?;
         if !heals {
             return write!(out, "Each member that reaches {name} stops. You must add those machines again.");

@@ -28,6 +28,9 @@ pub struct Survivors {
     pub answering: Vec<String>,
     /// One peer URL of each of them.
     pub answering_urls: Vec<String>,
+    /// The names of the removed members among them that have a newer log. The recovery loses its last entries.
+    #[serde(default)]
+    pub removed_with_more: Vec<String>,
 }
 
 /// Why a member must not continue alone. Each text is the name of another member.
@@ -107,7 +110,7 @@ pub(crate) fn assess(
 
     // All survivors choose the same member, so two operators cannot recover two of them.
     let is_removed =
-        |id| reports.values().filter_map(|it| it.membership.as_ref()).any(|it| it.removed.contains(id));
+        |id: &u64| reports.values().filter_map(|it| it.membership.as_ref()).any(|it| it.removed.contains(id));
     let usable = reports.iter().filter(|(id, it)| **id == node.id() || (it.participates && !is_removed(id)));
     let newest = usable.max_by_key(|(id, report)| (log_end(report), Reverse(**id)));
     if let Some((id, _)) =
@@ -132,7 +135,10 @@ pub(crate) fn assess(
         members_in(report).iter().find(|member| member.id == id)?.peer_urls.first().cloned()
     };
     let answering_urls = others().filter_map(url_of).collect();
-    Ok(Survivors { last: node.log().last_position(), missing, answering, answering_urls })
+    let has_more =
+        |(id, report): &(u64, &Report)| is_removed(id) && log_end(report) > log_end(reports[&node.id()]);
+    let removed_with_more = others().filter(has_more).map(|(id, _)| name(id)).collect();
+    Ok(Survivors { last: node.log().last_position(), missing, answering, answering_urls, removed_with_more })
 }
 
 /// Whether one of these members would win an election among them.

@@ -118,6 +118,15 @@ fn survey(member: &mut Replica, reports: Vec<(u64, Report)>, complete: bool) {
 }
 
 #[test]
+fn a_recovery_names_a_removed_member_with_a_newer_log() {
+    for (index, expected) in [(10, vec![]), (11, vec!["m4".to_owned()])] {
+        let (_, mut removed) = stranded(4, index);
+        removed.membership.as_mut().unwrap().removed.push(4);
+        assert_eq!(member(1, 10).assess_recovery(&[(4, removed)]).unwrap().removed_with_more, expected);
+    }
+}
+
+#[test]
 fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
     let (_, mut disowning) = stranded(4, 10);
     disowning.membership.as_mut().unwrap().removed.push(1);
