@@ -466,7 +466,7 @@ def wiped_cluster(ctx):
     ctx.wait_healthy([member.start()])
     expect_equal(client.put("/app/key", "new"), created, "the revision in the new cluster")
     undo("/app/", "--from", archiver.dir, "--revision", created, "--yes", code=1)
-    undo("--apply", ctx.dir / "0.plan", code=1, says="was bootstrapped or restored since")
+    undo("--apply", ctx.dir / "0.plan", code=1, says="was wiped or restored after the plan")
     expect_equal(client.values("/app/"), {"/app/key": "new"}, "the keys after both refusals")
     for source in sources:
         expect_equal(listed(undo("/app/", "--from", *source, "--yes"), "ended"), ["/app/lock"], f"the ended keys of {source}")

@@ -121,7 +121,7 @@ async fn make_steps(app: &App, caller: &Caller, client: ClientId, body: Bytes) -
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
     if steps.founding != 0 && app.member.foundings().iter().all(|own| own.value != steps.founding) {
-        let text = "its cluster has the same ID as that of the plan, but was bootstrapped or restored since. Run \
+        let text = "the cluster was wiped or restored after the plan was made, so the plan no longer fits. Run \
                     `quorate undo --from` with a backup instead";
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
