@@ -40,7 +40,7 @@ fn record() {
     let (dir, url, connection) =
         (&member.data_dir.clone(), &member.client_url.clone(), &mut member.connect());
     let archive = dir.join("archive");
-    let command = [QUORATE, "archive", archive.to_str().unwrap(), "--endpoints", url];
+    let command = [QUORATE, "archive", archive.to_str().unwrap(), "--endpoints", url, "--keep", "36500d"];
     let mut archiver = Process::new(command, dir.with_file_name("archiver"));
     archiver.start().unwrap();
     wait_until("a base", || archiver.log_text().contains("saved a base"));

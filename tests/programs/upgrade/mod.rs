@@ -7,6 +7,7 @@ mod cluster_v3;
 mod foundings;
 mod healing;
 mod limits;
+mod moves;
 mod origins;
 mod places;
 mod restarts;
