@@ -35,6 +35,8 @@ mod v2;
 mod v3;
 
 pub(crate) use admin::advice;
+#[cfg(feature = "server")]
+pub(crate) use admin::status_document;
 pub(crate) use front::Front;
 pub use port::serve;
 pub use shared::access::jwt::Jwt;

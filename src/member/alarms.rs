@@ -4,7 +4,7 @@
 use crate::member::grant_gate::GrantGate;
 use crate::member::stall::Stall;
 use crate::member::{Alarm, BackendError, ServerError};
-use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
+use crate::replica::{AlarmKind, Condition, Failure, LowSpace, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
 use arc_swap::ArcSwap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -129,7 +129,7 @@ pub(crate) fn describe_directories(directories: usize, memory_bytes: u64) -> Str
 }
 
 /// Logs that the cluster has started or stopped refusing writes.
-pub(crate) fn log_refusal(now: &RaftStatus, store: &Store) {
+pub(crate) fn log_refusal(now: &Condition, store: &Store) {
     match now.low_space {
         Some(LowSpace::Disk) => tracing::warn!(
             leads = now.leads,

@@ -41,8 +41,8 @@ impl ServerError {
         )
     }
 
-    pub(crate) fn stuck() -> Self {
-        Self::new(StopCause::Internal, "the thread that runs Raft is stuck; restart the process")
+    pub(crate) fn stuck(thread: super::stall::Thread) -> Self {
+        Self::new(StopCause::Internal, format!("{thread} is stuck; restart the process"))
     }
 
     /// The kind of this error.

@@ -1,9 +1,10 @@
-//! Whether the core thread has stalled. `core::watchdog` decides that.
+//! Whether a thread on which all clients depend has stalled. `core::watchdog` decides that.
 
 use super::error::BackendError;
+use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 /// A [`Notify`] locks a mutex for each waiter, so the threads spread their requests over this many.
@@ -20,10 +21,27 @@ thread_local! {
 #[repr(align(64))]
 struct Shard(Notify);
 
+/// A thread that the watchdog observes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Thread {
+    Core = 1,
+    Watches = 2,
+}
+
+impl Display for Thread {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Core => "the thread that runs Raft",
+            Self::Watches => "the thread that delivers events to watchers",
+        })
+    }
+}
+
 /// Shared by the core thread, its watchdog, and the requests that wait for the core.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
-    is_active: AtomicBool,
+    /// A [`Thread`], or 0.
+    thread: AtomicU8,
     began: [Shard; SHARDS],
     /// Where the kernel reports the state of the core thread.
     pub state_file: OnceLock<PathBuf>,
@@ -33,19 +51,26 @@ pub(crate) struct Stall {
 
 impl Stall {
     pub(crate) fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::SeqCst)
+        self.thread().is_some()
+    }
+
+    /// The thread that has stalled.
+    pub(crate) fn thread(&self) -> Option<Thread> {
+        let stalled = self.thread.load(Ordering::SeqCst);
+        [Thread::Core, Thread::Watches].into_iter().find(|thread| *thread as u8 == stalled)
     }
 
     /// Returns whether a stall has just begun.
-    pub(crate) fn set(&self, is_active: bool) -> bool {
-        let begins = !self.is_active.swap(is_active, Ordering::SeqCst) && is_active;
+    pub(crate) fn set(&self, stalled: Option<Thread>) -> bool {
+        let begins = self.thread.swap(stalled.map_or(0, |thread| thread as u8), Ordering::SeqCst) == 0
+            && stalled.is_some();
         if begins {
             self.began.iter().for_each(|shard| shard.0.notify_waiters());
         }
         begins
     }
 
-    /// Waits until the core has stalled.
+    /// Waits until a thread has stalled.
     pub(crate) async fn wait(&self) {
         // It gets notifications from its creation on, so none is lost after the check.
         let began = OWN_SHARD.with(|shard| self.began[*shard].0.notified());
@@ -78,7 +103,7 @@ mod tests {
                 scope.spawn(move || assert!(request.now_or_never().is_none()));
             }
         });
-        stall.set(true);
+        stall.set(Some(Thread::Core));
         for request in requests {
             assert!(matches!(request.now_or_never(), Some(Err(BackendError::Timeout))));
         }

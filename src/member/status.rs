@@ -40,7 +40,7 @@ pub struct Status {
     pub awaited_voters: Vec<String>,
     /// The state of the disk that holds the log.
     pub disk: DiskHealth,
-    /// Time since the thread that runs Raft last did anything. It runs at least with each heartbeat.
+    /// Time since the thread that runs Raft last made progress. It runs at least with each heartbeat.
     pub core_delay: Duration,
     /// The current Raft term.
     pub term: u64,

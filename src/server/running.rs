@@ -337,7 +337,7 @@ impl Server {
         let closed = tokio::select! {
             biased;
             closed = self.close() => closed,
-            () = handle.stalled() => Err(ServerError::stuck()),
+            () = handle.stalled() => Err(handle.stuck()),
             () = tokio::time::sleep(CLOSE_TIMEOUT) => {
                 Err(ServerError::new(StopCause::Disk, "the member could not close its files in time; check its disk"))
             }

@@ -8,7 +8,6 @@ use super::start::member::RecoveredMember;
 use super::start::quota::quota_bytes;
 use super::start::{bootstrap, keyless};
 use crate::limits::LogLimit;
-use crate::member::Status;
 use crate::member::alarms::Alarms;
 use crate::member::core::clock::ClusterClock;
 use crate::member::core::context::{DriverContext, KnownStatus, Settings};
@@ -33,7 +32,7 @@ use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
 use crate::member::stats::ServerStats;
 use crate::member::watch::{self, AppliedBatch, WatchDispatcher};
 use crate::replica::{
-    COMMAND_VERSION, CommandVersions, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
+    COMMAND_VERSION, CommandVersions, Condition, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
 };
 use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
 use crate::system::supervisor::{self, Supervisor};
@@ -92,7 +91,7 @@ impl StartedMember {
         let snapshots = shared.snapshot_receiver(config, &checkpoints, settings.memory);
         let shared_log = SharedLog::new(&log);
         let log_reader = shared.log_reader(&identity, &log, ends.log_reads);
-        let watchdog = shared.watchdog(config, ends.stopped.clone());
+        let watchdog = shared.watchdog(config, &replica, ends.stopped.clone());
         let log_thread = shared.log_thread(log, &checkpoints, ends.disk_jobs, ends.stopped);
         let context = shared.driver_context(config, driver_ends, checkpoints, data_dir);
         let driver = Driver::new(replica, context, settings);
@@ -224,11 +223,12 @@ impl Shared {
         }
     }
 
-    fn watchdog(&self, config: &Config, stopped: Receiver<()>) -> Watchdog {
+    fn watchdog(&self, config: &Config, replica: &Replica, stopped: Receiver<()>) -> Watchdog {
         Watchdog {
             clock: Arc::clone(&self.clock),
             alarms: Arc::clone(&self.alarms),
             watches: Arc::clone(&self.watches),
+            applied_requests: replica.applied_requests(),
             election_timeout: config.election_timeout,
             stopped,
         }
@@ -358,14 +358,14 @@ fn log_state(identity: &Identity, recovered: &Recovered) {
 }
 
 fn first_status(identity: &Identity) -> KnownStatus {
-    let status = Status {
+    KnownStatus {
         id: identity.member_id,
-        name: identity.name.clone(),
+        name: identity.name.as_str().into(),
         cluster_id: identity.cluster_id,
-        is_on_probation: true,
-        ..Status::default()
-    };
-    KnownStatus { status, leader_since: Instant::now() }
+        condition: Condition { is_on_probation: true, ..Condition::default() },
+        leader_since: Instant::now(),
+        expired: 0,
+    }
 }
 
 /// Must run before the driver starts, because it would overwrite the driver's updates of the peers.

@@ -107,6 +107,29 @@ def stuck_follower(ctx):
     freeze_until_exit(ctx, leads=False)
 
 
+@check("stuck-watch-thread", timeout=240)
+def stuck_watch_thread(ctx):
+    """The member stalls when an event is due, recovers when the thread continues, and exits if it does not."""
+    members = ctx.static_cluster()
+    leader = ctx.leader(members)
+    victim = next(member for member in members if member is not leader)
+    clients = GoClients(ctx, members, victim)
+    with frozen_core(victim, "watches"):
+        clients.write()
+        expect(is_running(victim.process.pid), "the watches have only moved at the exit")
+        expect_stall(ctx, victim)
+        expect("events to watchers has stalled" in ctx.http("GET", f"{victim.url}/v2/status").text, "the status does not name the thread")
+    ctx.wait_healthy(members)
+
+    watch = watch_with_leader(ctx, victim, "grpc-go/1", b"/event")
+    with frozen_core(victim, "watches"):
+        clients.write()
+        eventually(lambda: not is_running(victim.process.pid), 3 * STUCK, "the member exits", 0.2)
+    expect_equal(watch.code().name, "UNAVAILABLE", "the end of a watch")
+    ctx.expect_refusal(victim, "must stop: the thread that delivers events to watchers is stuck", one_line=False)
+    clients.expect_no_loss()
+
+
 def watch_with_leader(ctx, member, agent, key):
     channel = grpc.insecure_channel(member.address, [("grpc.primary_user_agent", agent), ("grpc.enable_http_proxy", 0)])
     ctx.cleanups.append(channel.close)

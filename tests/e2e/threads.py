@@ -11,8 +11,8 @@ from checking import eventually, expect
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 # The option `__WALL` of waitpid(2).
 ALL_THREADS = 0x40000000
-# The numbers of the system calls epoll_wait and epoll_pwait.
-EPOLL_CALLS = {"x86_64": ("232", "281"), "aarch64": ("22",)}
+# The numbers of the system calls epoll_wait, epoll_pwait and futex.
+IDLE_CALLS = {"x86_64": ("232", "281", "202"), "aarch64": ("22", "98")}
 
 
 def thread_states(pid, name):
@@ -32,20 +32,20 @@ def ptrace(request, thread):
 
 
 @contextlib.contextmanager
-def frozen_core(member):
-    """Stops the thread that runs Raft. If the member exits meanwhile, its exit code is only available afterwards."""
-    (thread,) = thread_states(member.process.pid, "core")
+def frozen_core(member, name="core"):
+    """Stops the thread that runs Raft, or another one. If the member exits meanwhile, its exit code is only available afterwards."""
+    (thread,) = thread_states(member.process.pid, name)
 
     # Elsewhere, it could hold a lock of the allocator, and so freeze a random set of other threads.
     def stop_while_idle():
         expect(ptrace(PTRACE_SEIZE, thread) and ptrace(PTRACE_INTERRUPT, thread), f"ptrace: {os.strerror(ctypes.get_errno())}")
         os.waitpid(thread, ALL_THREADS)
-        is_idle = pathlib.Path(f"/proc/{thread}/syscall").read_text().split()[0] in EPOLL_CALLS[platform.machine()]
+        is_idle = pathlib.Path(f"/proc/{thread}/syscall").read_text().split()[0] in IDLE_CALLS[platform.machine()]
         if not is_idle:
             ptrace(PTRACE_DETACH, thread)
         return is_idle
 
-    eventually(stop_while_idle, 30, f"the core of {member.name} is frozen")
+    eventually(stop_while_idle, 30, f"the thread {name} of {member.name} is frozen")
     try:
         yield
     finally:

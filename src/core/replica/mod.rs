@@ -69,6 +69,7 @@ pub use crate::proto::state::{Founding, Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
+pub use core::condition::Condition;
 pub use core::snapshots::DroppedKeys;
 pub use effects::{
     Effect, Effects, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token, WakeThresholds,

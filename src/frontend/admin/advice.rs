@@ -1,14 +1,14 @@
 //! What each alarm means, and what an operator should do. `quorate status` and the web page both show this table.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::time::Duration;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Advice {
     /// Begins in lower case, and has no full stop.
     pub(crate) meaning: Cow<'static, str>,
-    pub(crate) remedy: &'static str,
+    pub(crate) remedy: Cow<'static, str>,
 }
 
 /// An operator has probably removed one of three voters.
@@ -16,7 +16,7 @@ pub(crate) const TWO_VOTERS: Advice = Advice {
     meaning: Cow::Borrowed(
         "the cluster keeps only two voters and survives no failure, although a standby could vote",
     ),
-    remedy: "Run `quorate healing --size 3`.",
+    remedy: Cow::Borrowed("Run `quorate healing --size 3`."),
 };
 
 /// The machine has probably started before it got its settings.
@@ -24,8 +24,10 @@ pub(crate) const TOKEN_IGNORED: Advice = Advice {
     meaning: Cow::Borrowed(
         "this member is a cluster of its own, and ignores its discovery token because it already had data",
     ),
-    remedy: "If other machines should join it, run `quorate healing on --size 3`. If it should \
+    remedy: Cow::Borrowed(
+        "If other machines should join it, run `quorate healing on --size 3`. If it should \
              join the others, stop it and move its data directory away (healing.md).",
+    ),
 };
 
 /// Why a member without a state refuses a request. `quorate status` looks for this text.
@@ -35,8 +37,10 @@ pub(crate) const USERS_UNKNOWN: &str =
 /// A member has missed a recovery or its removal, and reaches no member that can prove it.
 pub(crate) const REFUSED: Advice = Advice {
     meaning: Cow::Borrowed("the cluster runs without this member, and does not take it back"),
-    remedy: "If a copy of the cluster runs for practice, stop that. Otherwise, do not recover this member, but move its \
+    remedy: Cow::Borrowed(
+        "If a copy of the cluster runs for practice, stop that. Otherwise, do not recover this member, but move its \
              data away (repair.md).",
+    ),
 };
 
 /// An operator has forgotten the last step of a runbook for etcd.
@@ -44,7 +48,7 @@ pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
     meaning: Cow::Borrowed(
         "a member still has -force-new-cluster, which it ignores because its last start had it too",
     ),
-    remedy: "Remove the flag or ETCD_FORCE_NEW_CLUSTER from its settings, and restart it.",
+    remedy: Cow::Borrowed("Remove the flag or ETCD_FORCE_NEW_CLUSTER from its settings, and restart it."),
 };
 
 /// The clock of the member with this name is ahead of that of its leader, or behind it.
@@ -53,7 +57,7 @@ pub(crate) fn of_clock(name: &str, seconds_ahead: i64) -> Advice {
     let side = if seconds_ahead > 0 { "ahead of" } else { "behind" };
     Advice {
         meaning: format!("the clock of {name} is {difference} {side} that of the leader").into(),
-        remedy: "Synchronize both, for example with chrony. Keys expire on time, but logs and histories have wrong times.",
+        remedy: "Synchronize both, for example with chrony. Keys expire on time, but logs and histories have wrong times.".into(),
     }
 }
 
@@ -97,5 +101,5 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
         ),
         _ => ("unknown", READ_LOG),
     };
-    Advice { meaning: meaning.into(), remedy }
+    Advice { meaning: meaning.into(), remedy: remedy.into() }
 }

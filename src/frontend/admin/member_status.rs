@@ -4,143 +4,22 @@
 //! With `?member=ID`, this member fetches the document of another one through the peer port, because
 //! that member may serve only the clients on its own machine. Both have the same users, so only this
 //! one checks the client.
-//!
-//! Numbers of requests count since the process started, and only those to this member. Times are in
-//! seconds. IDs are hexadecimal, as in `/v2/members`.
 
-use super::advice::{self, Advice};
+use super::advice;
 use super::parameters::Failure;
+use super::status_document::{ListedMember, MemberStatus, Requests, V3Status};
 use super::v3_lists::Availability;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{is_healthy, readiness};
-use crate::frontend::shared::statistics::counters::{
-    BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind,
-};
+use crate::frontend::shared::statistics::counters::{Counters, FAILURE_STATUSES, RequestKind};
 use crate::member::{Member, Summary, Traffic};
 use crate::replica::MemberInfo;
 use crate::store::ClusterTime;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
-use serde::Serialize;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct MemberStatus<'a> {
-    id: String,
-    name: &'a str,
-    cluster_id: String,
-    version: &'static str,
-    uptime: u64,
-    /// `null` if this member knows no leader.
-    leader: Option<String>,
-    /// How long this member has known the leader.
-    leader_uptime: f64,
-    term: u64,
-    /// Highest log index that is known to be committed, and that is applied.
-    committed: u64,
-    applied: u64,
-    /// The same as in `/health`.
-    healthy: bool,
-    /// The checks of `/health` that fail, by their names in `/readyz`.
-    problems: BTreeMap<&'static str, String>,
-    alarms: Vec<&'static str>,
-    /// The advice for each of the `alarms`.
-    alarm_advice: BTreeMap<&'static str, Advice>,
-    /// Mistakes in the set-up of the cluster. They fail no health check.
-    mistakes: Vec<Advice>,
-    /// What an operator should know, although nothing is wrong.
-    notices: Vec<String>,
-    /// A fingerprint of each line of the cluster secret, separated by commas. `none` stands for connections without one.
-    secret: &'a str,
-    /// Why this member serves no keys.
-    refusal: Option<String>,
-    /// How many more voters can fail at the same time; `null` if no leader has said so.
-    failures_survived: Option<u32>,
-    self_healing: bool,
-    /// The standbys that can take a vote now; `null` also while self-healing is off.
-    ready_standbys: Option<u32>,
-    /// Whether self-healing is about to replace a voter, or to add one.
-    repairing: bool,
-    /// The voters without which this member has found no quorum.
-    awaited_voters: &'a [String],
-    /// Without a quorum, the name of the member with the newest log, on which `quorate recover` would work.
-    survivor: Option<&'a str>,
-    /// Whether this member leads, and its discovery token belongs to another cluster.
-    token_lost: bool,
-    /// `X-Etcd-Index`.
-    index: u64,
-    keys: usize,
-    keys_with_ttl: usize,
-    /// Size of all keys and values.
-    bytes: u64,
-    /// What counts for the quota.
-    used_bytes: u64,
-    quota_bytes: Option<u64>,
-    free_disk_bytes: Option<u64>,
-    connections: u64,
-    watchers: u64,
-    reads: Requests,
-    writes: Requests,
-    /// Whether the web page offers to change keys.
-    web_editing: bool,
-    /// Whether this member serves `/v2/keys`.
-    v2_enabled: bool,
-    v3: V3Status,
-    members: Vec<ListedMember<'a>>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct V3Status {
-    state: Availability,
-    revision: i64,
-    /// Clients can read and watch from this revision on.
-    oldest_revision: i64,
-    /// The last compaction by a client.
-    compacted_revision: Option<i64>,
-    /// The age of the oldest change in the history; `null` if there is none.
-    history_age: Option<u64>,
-    /// All keys that v3 sees, including the flat ones.
-    keys: usize,
-    flat_keys: usize,
-    leases: usize,
-}
-
-/// Requests for keys, without watches.
-#[derive(Debug, Default, Serialize)]
-struct Requests {
-    /// Successful requests by duration: at most 0.5 ms, at most 1 ms, and so on up to 2.048 s. The
-    /// last number counts the longer ones.
-    durations: [u64; BOUNDED_BUCKETS + 1],
-    /// Requests that this member could not serve.
-    failed: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct ListedMember<'a> {
-    id: String,
-    name: &'a str,
-    #[serde(rename = "peerURLs")]
-    peer_urls: &'a [String],
-    #[serde(rename = "clientURLs")]
-    client_urls: &'a [String],
-    #[serde(rename = "isLearner")]
-    is_learner: bool,
-    /// Whether it is a standby that self-healing drops if it is dead.
-    #[serde(rename = "isSpare")]
-    is_spare: bool,
-    /// Whether this member has a connection to it; `null` for this member itself, and between two standbys.
-    connected: Option<bool>,
-    /// Why there is none.
-    #[serde(rename = "connectionError")]
-    connection_error: Option<&'a str>,
-    #[serde(rename = "roundTrip")]
-    round_trip: Option<f64>,
-}
 
 /// Responds to `/v2/status`.
 pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
@@ -171,7 +50,7 @@ async fn find_document(app: &App, query: Option<&str>) -> Result<Bytes, Failure>
 
 /// The status of this member. It uses only what the member knows, so it never waits.
 pub(crate) fn document(app: &App) -> Bytes {
-    let status = app.member.status();
+    let (status, core) = app.member.status_and_condition();
     let state = app.member.summary();
     let traffic = app.member.traffic();
     let healing = state.healing_settings();
@@ -179,8 +58,7 @@ pub(crate) fn document(app: &App) -> Bytes {
     let is_spare =
         |member: &Member| heals && state.member_infos.get(&member.id).is_some_and(MemberInfo::is_spare);
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
-    let ready_standbys = status.reserve.filter(|_| heals).map(|reserve| reserve.standbys);
-    let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
+    let wastes_a_standby = healing.size == 2 && core.ready_standbys.is_some_and(|count| count > 0);
     let leftovers = app.member.leftovers();
     let survivor = app.member.survivor(&status);
     let clock_ahead_seconds = app.member.clock_ahead_seconds();
@@ -194,42 +72,33 @@ pub(crate) fn document(app: &App) -> Bytes {
     ];
     let document = MemberStatus {
         id: hex(status.id),
-        name: &status.name,
+        name: status.name.clone(),
         cluster_id: hex(status.cluster_id),
-        version: env!("CARGO_PKG_VERSION"),
-        uptime: app.started.elapsed().unwrap_or_default().as_secs(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime: Some(app.started.elapsed().unwrap_or_default().as_secs()),
         leader: (status.leader != 0).then(|| hex(status.leader)),
         leader_uptime: status.leader_uptime.as_secs_f64(),
-        term: status.term,
-        committed: status.commit,
-        applied: status.applied,
+        core,
         healthy: is_healthy(app, &status),
         problems: readiness(app, &status)
             .into_iter()
-            .filter_map(|(name, problem)| Some((name, problem?)))
+            .filter_map(|(name, problem)| Some((name.to_owned(), problem?)))
             .collect(),
         alarm_advice: alarms.iter().map(|name| (*name, advice::of_alarm(name, heals))).collect(),
-        alarms,
+        alarms: alarms.into_iter().map(str::to_owned).collect(),
         mistakes: mistakes.into_iter().flatten().collect(),
         notices: leftovers.lost_writes,
-        secret: &app.config.secret_fingerprints,
+        secret: Some(app.config.secret_fingerprints.clone()),
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
-        failures_survived: status.reserve.map(|reserve| reserve.failures),
         self_healing: heals,
-        ready_standbys,
-        repairing: status
-            .outlook
-            .as_ref()
-            .and_then(|outlook| outlook.safety)
-            .is_some_and(|safety| safety.is_repairing),
-        awaited_voters: &status.awaited_voters,
-        survivor: survivor.as_deref(),
+        awaited_voters: status.awaited_voters.clone(),
+        survivor,
         token_lost: status.has_lost_token,
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,
         bytes: state.bytes,
-        used_bytes: state.memory_bytes,
+        used_bytes: Some(state.memory_bytes),
         quota_bytes: app.member.quota_bytes(),
         free_disk_bytes: status.free_disk_bytes,
         connections: app.counters.connections(),
@@ -238,12 +107,13 @@ pub(crate) fn document(app: &App) -> Bytes {
         writes: Requests::sum(&app.counters, &[RequestKind::Put, RequestKind::Post, RequestKind::Delete]),
         web_editing: app.config.web_editing,
         v2_enabled: app.config.enable_v2,
-        v3: V3Status::new(&state, app.member.clock().cluster),
+        v3: Some(V3Status::new(&state, app.member.clock().cluster)),
         members: state
             .members
             .values()
             .map(|member| ListedMember::new(member, is_spare(member), &traffic))
             .collect(),
+        detour: None,
     };
     serde_json::to_vec(&document).expect("all keys are texts").into()
 }
@@ -286,18 +156,18 @@ impl Requests {
     }
 }
 
-impl<'a> ListedMember<'a> {
-    fn new(member: &'a Member, is_spare: bool, traffic: &'a Traffic) -> Self {
+impl ListedMember {
+    fn new(member: &Member, is_spare: bool, traffic: &Traffic) -> Self {
         let peer = traffic.peers.get(&member.id);
         Self {
             id: hex(member.id),
-            name: &member.name,
-            peer_urls: &member.peer_urls,
-            client_urls: &member.client_urls,
+            name: member.name.clone(),
+            peer_urls: member.peer_urls.clone(),
+            client_urls: member.client_urls.clone(),
             is_learner: member.learner,
             is_spare,
             connected: peer.map(|peer| peer.connected),
-            connection_error: peer.and_then(|peer| peer.last_error.as_deref()),
+            connection_error: peer.and_then(|peer| peer.last_error.clone()),
             round_trip: peer
                 .filter(|peer| peer.connected && peer.receipts > 0)
                 .map(|peer| peer.latency.last.as_secs_f64()),

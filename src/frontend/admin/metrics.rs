@@ -122,7 +122,7 @@ fn member(metrics: &mut Metrics, app: &App) {
     gauge("etcd_debugging_store_watchers", "Number of watchers.", app.counters.watchers());
     gauge(
         "quorate_core_stalled",
-        "Whether the thread that runs Raft has stalled.",
+        "Whether the thread that runs Raft, or the one that delivers events to watchers, has stalled.",
         app.member.is_stalled().into(),
     );
     gauge("quorate_healthy", "Whether /health returns 200.", is_healthy(app, &status).into());

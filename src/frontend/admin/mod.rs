@@ -14,6 +14,7 @@ mod parameters;
 mod process;
 pub(super) mod requests;
 pub(super) mod status;
+pub(crate) mod status_document;
 pub(super) mod undo;
 pub(super) mod upgrade;
 pub(super) mod v3_lists;

@@ -39,11 +39,11 @@ pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> V
     let has_started = status.id != 0;
     let is_stalled = status.disk == DiskHealth::Stalled;
     let has_leader = status.leader != 0;
-    let is_core_stalled = app.member.is_stalled();
-    let core = || format!("the thread that runs Raft has stalled for {} s", status.core_delay.as_secs());
+    let stall = app.member.describe_stall();
+    let is_core_stalled = stall.is_some();
     vec![
         ("started", (!has_started).then_some(starting)),
-        ("core", is_core_stalled.then(core)),
+        ("core", stall),
         ("membership", app.member.refusal().filter(|_| !is_core_stalled).map(|refusal| refusal.to_string())),
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),

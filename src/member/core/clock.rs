@@ -13,6 +13,8 @@ pub(crate) struct ClusterClock {
     offset_micros: AtomicI64,
     /// When the driver last ran, in microseconds of monotonic time.
     driver_ran: AtomicU64,
+    /// When the watchdog last saw it apply a request, in the same unit.
+    progressed: AtomicU64,
     /// When this member last had contact with a leader, in microseconds of monotonic time. 0 means
     /// never.
     leader_contact: AtomicU64,
@@ -24,6 +26,7 @@ impl ClusterClock {
             origin: Instant::now(),
             offset_micros: AtomicI64::new(0),
             driver_ran: AtomicU64::new(0),
+            progressed: AtomicU64::new(0),
             leader_contact: AtomicU64::new(0),
         }
     }
@@ -52,6 +55,17 @@ impl ClusterClock {
     /// Time since the driver last ran.
     pub(crate) fn driver_delay(&self) -> Duration {
         self.now().saturating_sub(self.driver_ran())
+    }
+
+    /// The driver has applied a request, but may be far from the end of its turn.
+    pub(crate) fn on_progress(&self) {
+        self.progressed.store(self.now().as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// Time since the driver last ran or applied a request.
+    pub(crate) fn since_progress(&self) -> Duration {
+        let progressed = Duration::from_micros(self.progressed.load(Ordering::Relaxed));
+        self.now().saturating_sub(progressed.max(self.driver_ran()))
     }
 
     /// Time since the last contact with a leader. `None` if there was none since the start.

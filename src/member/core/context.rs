@@ -5,6 +5,7 @@ use super::input::DriverInput;
 use super::published::Published;
 use super::request_queue::RequestReceiver;
 use crate::limits::LogLimit;
+use crate::member::ServerError;
 use crate::member::alarms::Alarms;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
@@ -13,8 +14,7 @@ use crate::member::memory::MemoryBudget;
 use crate::member::peers::connections::Peers;
 use crate::member::stats::ServerStats;
 use crate::member::watch::{AppliedBatch, WatchDispatcher};
-use crate::member::{ServerError, Status};
-use crate::replica::{LogRead, Roster};
+use crate::replica::{Condition, LogRead, Roster};
 use crate::storage::{Checkpoints, DataDir};
 use crate::system::supervisor::Supervisor;
 use crate::text::setting::Audience;
@@ -25,11 +25,17 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
-/// The status of this member, and when it first saw the current leader.
+/// What the driver has last published about this member.
 #[derive(Clone, Debug)]
 pub(crate) struct KnownStatus {
-    pub status: Status,
+    pub id: u64,
+    pub name: Arc<str>,
+    pub cluster_id: u64,
+    pub condition: Condition,
+    /// When it first saw the current leader.
     pub leader_since: Instant,
+    /// Number of keys that have expired since the process started.
+    pub expired: u64,
 }
 
 /// The queues and the shared state that connect the driver with the other parts.

@@ -302,7 +302,7 @@ impl Driver {
         // Some inputs also concern the driver.
         match &input {
             Input::Reports { reports, complete: true } => {
-                let id = self.context.status.load().status.id;
+                let id = self.context.status.load().id;
                 let lost = self.leaderless_surveys.note(reports, id, &self.replica);
                 self.context.alarms.lost_quorum.store(Arc::new(lost));
             }
@@ -428,7 +428,7 @@ impl Driver {
         }
         self.context.clock.set_offset(self.replica.clock_offset_micros());
         self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
-        self.context.alarms.set_cut_off(self.replica.is_cut_off());
+        self.context.alarms.set_cut_off(self.replica.is_cut_off() || self.context.alarms.stall.is_active());
         let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
         publisher::update_status(&self.replica, &self.context, expired as u64);
     }

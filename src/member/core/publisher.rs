@@ -6,8 +6,8 @@ use super::waiters::ReadReply;
 use crate::logging::set_names;
 use crate::member::alarms::{log_raised, log_refusal};
 use crate::member::peers::connections::PeerList;
-use crate::member::{Alarm, BackendError, Member, Status, Summary, View};
-use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster, State};
+use crate::member::{BackendError, Member, Summary, View};
+use crate::replica::{Condition, DiskHealth, LowSpace, MemberInfo, Replica, Roster, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -87,7 +87,7 @@ impl Publisher {
         context.published.publish(Arc::clone(&view));
         self.view = Some(view);
 
-        let own = state.members.get(&context.status.load().status.id);
+        let own = state.members.get(&context.status.load().id);
         // A member without a client port announces no URLs.
         let is_announced = own.is_some_and(|own| !own.client_urls.is_empty() || own.command_version != 0);
         // Only now, because the clients that wait for it read the published state.
@@ -103,7 +103,7 @@ impl Publisher {
                 && known.disputed == roster.disputed
         });
         if !same_roster {
-            let own_id = context.status.load().status.id;
+            let own_id = context.status.load().id;
             let others = roster.introduced.iter().filter(|(id, _)| !roster.removed.contains(id));
             let others = others.chain(&*roster.members).filter(|(id, _)| **id != own_id);
             let urls = others.map(|(id, info)| (*id, info.peer_urls.clone())).collect();
@@ -130,71 +130,44 @@ impl Publisher {
 /// Updates the published status of this member, and logs changes. `expired` is the number of keys
 /// that expired since the last call.
 pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired: u64) {
-    let mut now = replica.status();
-    let applied = replica.state().applied.index;
-    let known = context.status.load();
-    let before = &known.status;
-    // Raft lets only a voter time out, so a standby would remember its last leader for ever.
-    if replica.has_lost_leader() && !replica.state().membership.voters.contains(&before.id) {
-        now.leader = 0;
-    }
-
+    let (known, now) = (context.status.load(), replica.condition());
+    let before = &known.condition;
     // This runs after every batch, and many batches change nothing.
-    let leader_changed = (before.term, before.leader) != (now.term, now.leader);
-    let reserve = replica.reserve();
-    let health_changed = (before.healthy, before.can_stop, before.disk, before.reserve)
-        != (now.healthy, now.can_stop, now.disk, reserve);
-    let (outlook, is_on_probation) = (replica.outlook(), replica.is_on_probation());
-    let health_changed =
-        health_changed || (before.outlook.as_ref(), before.is_on_probation) != (outlook, is_on_probation);
-    let refused_writes = before.alarms.contains(&Alarm::WritesRefused);
-    let over_quota = now.low_space == Some(LowSpace::Quota);
-    let refusal_changed = context.alarms.quota.swap(over_quota, Ordering::Relaxed) != over_quota
-        || refused_writes != now.low_space.is_some();
-    let progress = (before.commit, before.applied) != (now.commit, applied);
-    if !leader_changed && !health_changed && !refusal_changed && !progress && expired == 0 {
+    if now == *before && expired == 0 {
         return;
     }
 
     // At the quota, each expiry and each new key may change it.
-    if refusal_changed && context.refusal_log.allows() {
+    context.alarms.quota.store(now.low_space == Some(LowSpace::Quota), Ordering::Relaxed);
+    if before.low_space != now.low_space && context.refusal_log.allows() {
         log_refusal(&now, &replica.state().store);
     }
     if before.disk != now.disk && context.disk_log.allows() {
         log_disk(now.disk);
     }
+    let leader_changed = (before.term, before.leader) != (now.term, now.leader);
+    let has_new_leader = leader_changed && now.leader != 0;
     if leader_changed {
         log_leader(before, &now);
-        if now.leader != 0 {
-            context.stats.leader_changes.fetch_add(1, Ordering::Relaxed);
-        }
+        context.stats.leader_changes.fetch_add(has_new_leader.into(), Ordering::Relaxed);
     }
 
     // The next leader sends its own snapshots.
-    if before.leader == before.id && !now.leads {
+    if before.leads && !now.leads {
         context.peers.stop_snapshots();
     }
 
-    let leader_since = if leader_changed { Instant::now() } else { known.leader_since };
-    let status = Status {
-        leader: now.leader,
-        term: now.term,
-        commit: now.commit,
-        applied,
-        healthy: now.healthy,
-        can_stop: now.can_stop,
-        reserve,
-        outlook: outlook.cloned(),
-        is_on_probation,
-        disk: now.disk,
-        expired: before.expired + expired,
-        alarms: now.low_space.map(|_| Alarm::WritesRefused).into_iter().collect(),
-        ..before.clone()
+    let next = KnownStatus {
+        name: Arc::clone(&known.name),
+        condition: now,
+        leader_since: if leader_changed { Instant::now() } else { known.leader_since },
+        expired: known.expired + expired,
+        ..**known
     };
     drop(known);
-    context.status.store(Arc::new(KnownStatus { status, leader_since }));
+    context.status.store(Arc::new(next));
     // Only now, because the clients that wait for it read the status.
-    if leader_changed && now.leader != 0 {
+    if has_new_leader {
         _ = context.alarms.found_leader.set(());
     }
 }
@@ -212,7 +185,7 @@ fn log_disk(disk: DiskHealth) {
     }
 }
 
-fn log_leader(before: &Status, now: &RaftStatus) {
+fn log_leader(before: &Condition, now: &Condition) {
     if now.leads {
         tracing::info!(term = now.term, "this member became the leader");
     } else if now.leader != 0 {

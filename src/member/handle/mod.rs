@@ -116,7 +116,7 @@ impl Handle {
         self.running()?.alarms.stall.limit(answer).await?.map_err(|_| BackendError::Stopped)
     }
 
-    /// Whether the core thread has stalled; see [`super::core::watchdog`].
+    /// Whether the core thread or the watch thread has stalled; see [`super::core::watchdog`].
     pub(crate) fn is_stalled(&self) -> bool {
         self.running().is_ok_and(|running| running.alarms.stall.is_active())
     }
@@ -124,6 +124,12 @@ impl Handle {
     /// Waits for [`Self::is_stalled`].
     pub(crate) async fn stalled(&self) {
         self.0.running.wait().await.alarms.stall.wait().await;
+    }
+
+    /// The error of a member that stops during a stall.
+    pub(crate) fn stuck(&self) -> super::ServerError {
+        let thread = self.running().ok().and_then(|running| running.alarms.stall.thread());
+        super::ServerError::stuck(thread.unwrap_or(super::stall::Thread::Core))
     }
 
     /// Asks another member for its `/v2/status`, through the peer port.

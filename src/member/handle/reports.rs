@@ -4,11 +4,12 @@ use super::Handle;
 use crate::auth::Auth;
 use crate::member::error::BackendError;
 use crate::member::metrics::Metrics;
+use crate::member::stall::Thread;
 use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
 use crate::member::status::{Alarm, Status, Traffic};
 use crate::member::view::{ClockReading, Summary};
 use crate::net::bootstrap::Bootstrap;
-use crate::replica::Lineage;
+use crate::replica::{Condition, Lineage};
 use crate::store::ClusterTime;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,33 +70,64 @@ impl Handle {
 
     /// Returns the member's view of the cluster.
     pub fn status(&self) -> Status {
+        self.status_and_condition().0
+    }
+
+    /// Returns the status, and the report of the core from which it was made. [`Status`] is released, so only that
+    /// report gets new fields.
+    pub(crate) fn status_and_condition(&self) -> (Status, Condition) {
         let Ok(running) = self.running() else {
-            return Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
+            let status = Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
+            return (status, Condition::default());
         };
         let known = running.status.load();
+        let now = if self.is_stalled() { known.condition.outdated() } else { known.condition.clone() };
+        let raised = running.published.summary().raised_alarms.clone();
+        let alarms = (now.low_space.map(|_| Alarm::WritesRefused).into_iter())
+            .chain(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)))
+            .chain((!raised.is_empty()).then_some(Alarm::Raised));
         let mut status = Status {
+            id: known.id,
+            name: known.name.to_string(),
+            start_phase: String::new(),
+            cluster_id: known.cluster_id,
+            leader: now.leader,
             leader_uptime: known.leader_since.elapsed(),
-            healthy: known.status.healthy
+            leader_contact: running.clock.since_leader_contact(),
+            can_stop: now.can_stop,
+            reserve: now.reserve,
+            outlook: now.outlook.clone(),
+            is_on_probation: now.is_on_probation,
+            has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
+            awaited_voters: Vec::new(),
+            disk: now.disk,
+            core_delay: running.clock.since_progress(),
+            term: now.term,
+            commit: now.committed,
+            applied: now.applied,
+            expired: known.expired,
+            healthy: now.healthy
                 && !running.alarms.stopped.initialized()
                 && *running.client_urls_known.borrow(),
+            alarms: alarms.collect(),
+            raised,
             free_disk_bytes: running.space.free_bytes(),
-            leader_contact: running.clock.since_leader_contact(),
-            core_delay: running.clock.driver_delay(),
-            raised: running.published.summary().raised_alarms.clone(),
-            has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
-            ..known.status.clone()
         };
         if may_lack_quorum(&status) {
             status.awaited_voters.clone_from(&running.alarms.lost_quorum.load().awaited_voters);
         }
-        if self.is_stalled() {
-            // The driver's last report is too old to rely on.
-            status =
-                Status { leader: 0, healthy: false, can_stop: false, reserve: None, outlook: None, ..status };
-        }
-        status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
-        status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
-        status
+        (status, now)
+    }
+
+    /// Says which thread has stalled, if one has.
+    pub(crate) fn describe_stall(&self) -> Option<String> {
+        let running = self.running().ok()?;
+        Some(match running.alarms.stall.thread()? {
+            thread @ Thread::Core => {
+                format!("{thread} has stalled for {} s", running.clock.driver_delay().as_secs())
+            }
+            thread @ Thread::Watches => format!("{thread} has stalled"),
+        })
     }
 
     /// The name of the member with the newest log, if a member with this status could only continue with a recovery.
@@ -189,8 +221,8 @@ impl Handle {
             metrics.gauge(name, help, value);
         }
         let known = running.status.load();
-        write_disk_state(metrics, known.status.disk);
-        let refused = known.status.alarms.contains(&Alarm::WritesRefused);
+        write_disk_state(metrics, known.condition.disk);
+        let refused = known.condition.low_space.is_some();
         let raised = !self.summary().raised_alarms.is_empty();
         let of_cluster = [(Alarm::WritesRefused, refused), (Alarm::Raised, raised)];
         write_alarms(metrics, running.alarms.all().chain(of_cluster));

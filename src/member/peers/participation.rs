@@ -61,7 +61,7 @@ pub(crate) fn on_change(
         Participation::Suspended(problem) => log_suspension(problem, change, &answers, applied),
         Participation::Ended(Problem::Removed) => leave(&answers, context),
         Participation::Ended(Problem::Replaced) => {
-            let id = context.status.load().status.id;
+            let id = context.status.load().id;
             return Err(ServerError::new(StopCause::LostData, replaced_message(id, context.audience)));
         }
         Participation::Ended(Problem::Superseded) => return Err(super::recovery::give_way(replica, context)),
@@ -74,8 +74,7 @@ pub(crate) fn on_change(
     let open = Some(change.now == Participation::Full);
     let batch =
         AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open, revisions: None };
-    // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
-    let _ = context.watch_batches.send(batch);
+    context.watches.send(&context.watch_batches, batch);
     Ok(())
 }
 

@@ -5,9 +5,11 @@ use crate::member::core::published::Published;
 use crate::member::{ClockReading, RangeWatches, WatchEvent};
 use crate::store::v3::{Revision, Revisions};
 use crate::store::{Event, Key, Outcome, WatcherHub, WatcherId};
+use crate::system::thread_state::ThreadState;
 use crossbeam_channel::Receiver;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering, fence};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Semaphore;
 
@@ -80,6 +82,11 @@ pub(crate) struct WatchDispatcher {
     pub(crate) open_watches: AtomicUsize,
     /// Size of the batches that wait for the watch thread.
     queued_bytes: AtomicUsize,
+    /// Number of batches that were queued, and that the watch thread has finished.
+    queued: AtomicU64,
+    finished: AtomicU64,
+    /// Where the kernel reports the state of the watch thread.
+    pub(crate) state_file: OnceLock<PathBuf>,
     /// Limits the watchers that search a long history at the same time.
     pub(super) searches: Semaphore,
 }
@@ -93,6 +100,9 @@ impl WatchDispatcher {
             count: AtomicUsize::new(0),
             open_watches: AtomicUsize::new(0),
             queued_bytes: AtomicUsize::new(0),
+            queued: AtomicU64::new(0),
+            finished: AtomicU64::new(0),
+            state_file: OnceLock::new(),
             searches: Semaphore::new(SEARCHES_MAX),
         })
     }
@@ -108,14 +118,31 @@ impl WatchDispatcher {
         let has_room = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) < QUEUED_BYTES_MAX
             || queue.len() < BATCHES_MIN;
         let is_queued = has_room && queue.try_send(batch).is_ok();
-        if !is_queued {
+        if is_queued {
+            self.queued.fetch_add(1, Ordering::Relaxed);
+        } else {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         is_queued
     }
 
+    /// Queues a batch without events. Blocks if the queue is full, but not for long: the watch thread never waits for
+    /// a watcher.
+    pub(crate) fn send(&self, queue: &crossbeam_channel::Sender<AppliedBatch>, batch: AppliedBatch) {
+        self.queued.fetch_add(1, Ordering::Relaxed);
+        _ = queue.send(batch);
+    }
+
+    /// The number of the batch that the watch thread must finish next, if it has work.
+    pub(crate) fn due_batch(&self) -> Option<u64> {
+        Some(self.finished.load(Ordering::Relaxed)).filter(|done| *done < self.queued.load(Ordering::Relaxed))
+    }
+
     /// Runs the watch thread: delivers batches until the driver is dropped, then ends all watches.
     pub(crate) fn run(&self, batches: &Receiver<AppliedBatch>) {
+        if let Some(file) = ThreadState::own_file() {
+            _ = self.state_file.set(file);
+        }
         while let Ok(batch) = batches.recv() {
             self.queued_bytes.fetch_sub(batch.bytes(), Ordering::Relaxed);
             let AppliedBatch { outcomes, clock, gap, open, revisions } = batch;
@@ -129,6 +156,7 @@ impl WatchDispatcher {
             if let Some(open) = open {
                 self.set_open(open);
             }
+            self.finished.fetch_add(1, Ordering::Relaxed);
         }
         self.set_open(false);
     }

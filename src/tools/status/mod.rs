@@ -45,7 +45,7 @@ impl Tool for Args {
             }
         }
 
-        let newest = answers.iter().max_by_key(|answer| (answer.term, answer.applied));
+        let newest = answers.iter().max_by_key(|answer| (answer.core.term, answer.core.applied));
         let listed = newest.map(|answer| answer.members.clone()).unwrap_or_default();
         let others = listed.iter().filter(|member| answers.iter().all(|answer| answer.id != member.id));
         let asking: Vec<_> = others.map(|member| asker.find(member, &reached)).collect();

@@ -1,14 +1,14 @@
 //! Judges a cluster by the answers of its members. This module does no I/O.
 
 use crate::frontend::advice;
+pub(super) use crate::frontend::status_document::{ListedMember as Listed, MemberStatus as Answer};
 use crate::net::url::HttpUrl;
 use crate::server::{NO_MEMBER_YET, OTHER_ADDRESS};
 use crate::text::printable;
 use crate::tls::is_about_secret;
 use crate::tools::table;
 use bytesize::ByteSize;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use serde::Serialize;
 use std::fmt::Write as _;
 
 const READ_LOG: &str = "If this lasts, read its log.";
@@ -18,42 +18,6 @@ const COMPARE_SECRETS: &str =
 
 /// Members connect to each other within this time after a start.
 const CONNECTED_AFTER_SECONDS: u64 = 5;
-
-/// The response to `/v2/status`. Older members lack some fields.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Answer {
-    pub(super) id: String,
-    name: String,
-    cluster_id: String,
-    version: String,
-    /// In seconds.
-    uptime: Option<u64>,
-    leader: Option<String>,
-    pub(super) term: u64,
-    committed: u64,
-    pub(super) applied: u64,
-    healthy: bool,
-    problems: BTreeMap<String, String>,
-    alarms: Vec<String>,
-    mistakes: Vec<Mistake>,
-    self_healing: bool,
-    used_bytes: Option<u64>,
-    quota_bytes: Option<u64>,
-    free_disk_bytes: Option<u64>,
-    failures_survived: Option<u32>,
-    ready_standbys: Option<u32>,
-    repairing: bool,
-    token_lost: bool,
-    awaited_voters: Vec<String>,
-    survivor: Option<String>,
-    notices: Vec<String>,
-    secret: Option<String>,
-    pub(super) members: Vec<Listed>,
-    /// Why another member had to ask it, although it advertises a URL for other machines.
-    #[serde(skip)]
-    pub(super) detour: Option<String>,
-}
 
 /// Why a request has no answer.
 pub(super) struct Silence {
@@ -69,29 +33,6 @@ impl Silence {
     pub(super) fn new(reason: String) -> Self {
         Self { member: String::new(), reason, is_older: false }
     }
-}
-
-/// A mistake in the set-up of the cluster, in the words of the member that has noticed it.
-#[derive(Deserialize)]
-struct Mistake {
-    meaning: String,
-    remedy: String,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Listed {
-    pub(super) id: String,
-    name: String,
-    #[serde(rename = "clientURLs")]
-    pub(super) client_urls: Vec<String>,
-    #[serde(rename = "peerURLs")]
-    peer_urls: Vec<String>,
-    is_learner: bool,
-    is_spare: bool,
-    connected: Option<bool>,
-    connection_error: Option<String>,
-    round_trip: Option<f64>,
 }
 
 #[derive(Default, Serialize)]
@@ -190,7 +131,7 @@ impl Answer {
     fn working_leader(&self) -> Option<&String> {
         self.leader
             .as_ref()
-            .filter(|leader| **leader == self.id || self.healthy || self.failures_survived.is_some())
+            .filter(|leader| **leader == self.id || self.healthy || self.core.failures_survived.is_some())
     }
 
     /// Whether the secret that this member uses is none of those that another one accepts.
@@ -206,14 +147,15 @@ impl Answer {
 
 impl Report {
     pub(super) fn new(listed: &[Listed], answers: &[Answer], silences: &[Silence]) -> Self {
-        let newest = answers.iter().max_by_key(|answer| (answer.working_leader().is_some(), answer.term));
+        let newest =
+            answers.iter().max_by_key(|answer| (answer.working_leader().is_some(), answer.core.term));
         let leader = newest.and_then(Answer::working_leader).cloned();
         // The other members repeat what the leader has told them.
-        let informed = answers
-            .iter()
-            .max_by_key(|answer| (answer.failures_survived.is_some(), leader.as_ref() == Some(&answer.id)));
-        let (failures_survived, ready_standbys) =
-            informed.map_or((None, None), |answer| (answer.failures_survived, answer.ready_standbys));
+        let informed = answers.iter().max_by_key(|answer| {
+            (answer.core.failures_survived.is_some(), leader.as_ref() == Some(&answer.id))
+        });
+        let (failures_survived, ready_standbys) = informed
+            .map_or((None, None), |answer| (answer.core.failures_survived, answer.core.ready_standbys));
         let mut report = Self { healthy: true, leader, failures_survived, ready_standbys, ..Self::default() };
         if answers.is_empty() {
             let reasons: Vec<_> = silences.iter().map(|silence| silence.reason.as_str()).collect();
@@ -266,7 +208,8 @@ impl Report {
         }
         let waiting =
             answers.iter().filter(|answer| !answer.awaited_voters.is_empty() || answer.survivor.is_some());
-        let informed = waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.term, answer.applied));
+        let informed =
+            waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.core.term, answer.core.applied));
         let Some(Answer { awaited_voters, survivor, .. }) = informed else {
             return self.add(
                 NO_LEADER.to_owned(),
@@ -281,7 +224,7 @@ impl Report {
             || "repeat this command in a few seconds".to_owned(),
             |name| format!("run `quorate recover` on {name}, which has the newest log"),
         );
-        let has_never_formed = survivor.is_none() && answers.iter().all(|answer| answer.committed == 1);
+        let has_never_formed = survivor.is_none() && answers.iter().all(|answer| answer.core.committed == 1);
         let remedy = if has_never_formed {
             "No member that answers has ever had a leader. Start the other initial members. If they are lost for good, \
              empty all data directories, and begin again with a new token or list (discovery.md)."
@@ -304,7 +247,7 @@ impl Report {
         let reason = silence.map(|silence| format!(": {}", silence.reason)).unwrap_or_default();
         let is_older = silence.is_some_and(|silence| silence.is_older);
         let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
-            || answers.iter().any(|answer| answer.repairing);
+            || answers.iter().any(|answer| answer.core.repairing);
         let errors: Vec<&str> =
             connection_errors(answers, id).chain(silence.map(|it| it.reason.as_str())).collect();
         let is_missing = answer.is_none() && !is_connected;
@@ -366,7 +309,9 @@ impl Report {
             role,
             has_vote: !member.is_learner,
             version: answer.map(|answer| answer.version.clone()),
-            lag: answer.zip(leader).map(|(answer, leader)| leader.committed.saturating_sub(answer.applied)),
+            lag: answer
+                .zip(leader)
+                .map(|(answer, leader)| leader.core.committed.saturating_sub(answer.core.applied)),
             round_trip: leader.and_then(|leader| leader.link_to(id)?.round_trip),
             used_bytes: answer.and_then(|answer| answer.used_bytes),
             quota_bytes: answer.and_then(|answer| answer.quota_bytes),
@@ -393,10 +338,10 @@ impl Report {
         let heals = answer.self_healing || self.ready_standbys.is_some();
         for alarm in &answer.alarms {
             let advice = advice::of_alarm(alarm, heals);
-            self.add(format!("{name} has the alarm {alarm}: {}", advice.meaning), advice.remedy);
+            self.add(format!("{name} has the alarm {alarm}: {}", advice.meaning), &advice.remedy);
         }
         for mistake in &answer.mistakes {
-            self.add(mistake.meaning.clone(), &mistake.remedy);
+            self.add(mistake.meaning.to_string(), &mistake.remedy);
         }
         if let Some(reason) = &answer.detour {
             self.notices.push(format!(

@@ -7,7 +7,7 @@ fn each_problem_is_named_once() {
     type Fault = fn(&mut Vec<Answer>);
     fn lose_b(all: &mut Vec<Answer>, ready_standbys: Option<u32>) {
         all.truncate(1);
-        (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
+        (all[0].members[1].connected, all[0].core.ready_standbys) = (Some(false), ready_standbys);
     }
     fn wait_for_founders(all: &mut Vec<Answer>) {
         let problems = [("started".to_owned(), "it waits".to_owned())].into();

@@ -7,6 +7,7 @@
 //! entries, and processes raft's `ready`, whose messages pass through `send`. `roles` tells the parts of a
 //! new leader.
 
+pub(crate) mod condition;
 mod flush;
 mod ready;
 mod receive;
@@ -48,6 +49,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// The core of one member.
@@ -125,6 +127,12 @@ impl Replica {
     /// Whether entries are committed but not applied, so that the next [`Self::flush`] may change the store.
     pub fn has_entries_to_apply(&self) -> bool {
         self.node.committed() > self.node.applied()
+    }
+
+    /// Counts the requests that this member applies. Another thread can tell from it that a long
+    /// [`Self::flush`] makes progress.
+    pub fn applied_requests(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.node.applied_requests)
     }
 
     /// Whether clients should go to another member. An election or a hand-over does not cause this.

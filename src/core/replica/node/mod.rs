@@ -17,6 +17,8 @@ use crate::replica::state::{EntryOutcome, State};
 use crate::store::{Store, StoreBuilder};
 use raft::eraftpb::Entry;
 use raft::{Progress, Raft, RawNode};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// Upper bound of one append message, in bytes. A follower acknowledges only whole messages.
@@ -46,6 +48,7 @@ pub(crate) struct RaftNode {
     ticks: u64,
     /// The time since 1970 at which the monotonic clock of the caller was zero.
     wall_origin: Option<Duration>,
+    pub(crate) applied_requests: Arc<AtomicU64>,
 }
 
 impl RaftNode {
@@ -72,7 +75,16 @@ impl RaftNode {
         let raw = RawNode::new(&raft_config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
 
         let status = RaftStatus::default();
-        Ok(Self { config, raw, state, keys_dropped_for: None, status, ticks: 0, wall_origin: None })
+        Ok(Self {
+            config,
+            raw,
+            state,
+            keys_dropped_for: None,
+            status,
+            ticks: 0,
+            wall_origin: None,
+            applied_requests: Arc::default(),
+        })
     }
 
     pub(crate) fn config(&self) -> &ReplicaConfig {
@@ -207,7 +219,7 @@ impl RaftNode {
     /// Applies the next entry, which must not change raft's configuration.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<EntryOutcome, FatalError> {
         self.assert_applicable(entry);
-        self.state.apply_for(Some(self.config().session), entry)
+        self.state.apply_for(Some(self.config().session), entry, &self.applied_requests)
     }
 
     /// Applies the next entry, which changes raft's configuration, and the request in it. Returns

@@ -44,6 +44,7 @@ use raft::eraftpb;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How long a new cluster waits for the versions of all its members, in milliseconds of cluster time.
 const FOUNDING_MS: u64 = 10 * 60 * 1000;
@@ -158,27 +159,29 @@ impl State {
     /// # Errors
     /// No version of this program writes such an entry. The member must stop.
     pub(crate) fn apply(&mut self, entry: &eraftpb::Entry) -> Result<EntryOutcome, FatalError> {
-        self.apply_for(None, entry)
+        self.apply_for(None, entry, &AtomicU64::new(0))
     }
 
-    /// Like [`Self::apply`], but also returns the results of the v3 commands of one session.
+    /// Like [`Self::apply`], but also returns the results of the v3 commands of one session. Counts each
+    /// request in `progress`.
     pub(crate) fn apply_for(
         &mut self,
         own_session: Option<u64>,
         entry: &eraftpb::Entry,
+        progress: &AtomicU64,
     ) -> Result<EntryOutcome, FatalError> {
         assert_eq!(entry.index, self.applied.index.plus(1), "entries must be applied in order");
         let mut outcome = EntryOutcome { own_session, ..EntryOutcome::default() };
         if !entry.data.is_empty() {
             let decoded = Entry::decode(entry.data.clone())
                 .map_err(|error| FatalError::UndecodableEntry { index: entry.index, error })?;
-            self.apply_decoded(entry.index, decoded, &mut outcome);
+            self.apply_decoded(entry.index, decoded, &mut outcome, progress);
         }
         self.applied = LogPosition::of(entry);
         Ok(outcome)
     }
 
-    fn apply_decoded(&mut self, index: u64, entry: Entry, results: &mut EntryOutcome) {
+    fn apply_decoded(&mut self, index: u64, entry: Entry, results: &mut EntryOutcome, progress: &AtomicU64) {
         self.apply_header(&entry, results);
 
         // All readings are rounded down to a full millisecond, and deadlines are computed from
@@ -195,6 +198,7 @@ impl State {
             for request in batch.requests {
                 if self.sessions.admit(batch.session, request.number) {
                     self.apply_request(batch.session, request, results);
+                    progress.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }

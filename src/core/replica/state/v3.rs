@@ -80,7 +80,7 @@ mod tests {
         };
         let data = Entry { start_v3: true, batches: vec![batch], ..Entry::default() }.encode_to_vec().into();
         let mut outcome = state
-            .apply_for(Some(session), &raft::eraftpb::Entry { index, data, ..Default::default() })
+            .apply_for(Some(session), &raft::eraftpb::Entry { index, data, ..Default::default() }, &0.into())
             .unwrap();
         Some(outcome.writes_v3.pop()?.2)
     }
