@@ -90,7 +90,7 @@ impl Replica {
     fn report_progress(&mut self, now: Duration) {
         if let Some(leader) = &mut self.leader {
             leader.handover().update_races(&self.node, now);
-            let answers = leader.lessor_mut().map(|lessor| lessor.early_acks().take_answers(&self.node));
+            let answers = leader.lessor_mut().map(|lessor| lessor.take_answers(&self.node));
             for (member, renewed) in answers.unwrap_or_default() {
                 self.signal(now, member, Kind::Renewed(renewed));
             }

@@ -4,6 +4,7 @@ use crate::proto::peer::signal::Kind;
 use crate::proto::peer::{Ping, Pong, Signal};
 use crate::replica::core::Replica;
 use crate::replica::leader::Leader;
+use crate::replica::ttl::early_ack_note::Receiver;
 use std::time::Duration;
 
 impl Replica {
@@ -71,12 +72,13 @@ impl Replica {
     }
 
     fn on_ping(&mut self, from: u64, ping: Ping, is_from_leader: bool) {
-        let term = self.node.raft().term;
-        let session = self.node.config().session;
-        let is_noted = is_from_leader && self.ttl.early_ack_note().on_leader_ping(term, session, &ping);
-        let confirms = is_noted && self.log.writes().durable_term() >= term;
-        let pong =
-            Pong { sent_micros: ping.sent_micros, noted_term: if confirms { term } else { 0 }, session };
+        let receiver = Receiver {
+            term: self.node.raft().term,
+            durable_term: self.log.writes().durable_term(),
+            session: self.node.config().session,
+            follows_sender: is_from_leader,
+        };
+        let pong = self.ttl.early_ack_note().answer(&ping, receiver);
         self.effects.send_signal(from, Kind::Pong(pong));
         self.peers.on_ping(from, ping);
     }
@@ -86,10 +88,8 @@ impl Replica {
         let sent = Duration::from_micros(pong.sent_micros);
         let Some(round_trip) = now.checked_sub(sent) else { return };
         self.peers.on_pong(from, pong.session, round_trip);
-        if pong.noted_term == self.node.raft().term
-            && let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut)
-        {
-            lessor.early_acks().on_noted(from, sent);
+        if let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut) {
+            lessor.on_pong(&self.node, from, &pong);
         }
     }
 }

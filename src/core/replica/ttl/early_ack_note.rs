@@ -5,9 +5,12 @@
 //! Each vote contains the last report that the voter has, and the newest report decides. A leader withdraws
 //! its report only when it has applied the acknowledged renewals. So the older report of a voter that has
 //! missed some pings, or that was once the leader, restarts no TTL.
+//!
+//! The model checker in `tests/model` compiles this file, so it uses no part of the replica that has a state.
 
-use crate::proto::peer::Ping;
+use crate::proto::peer::{Ping, Pong};
 use crate::replica::borrowed;
+use crate::replica::log::position::LogPosition;
 use raft::eraftpb::Message;
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -15,8 +18,28 @@ use std::time::Duration;
 /// Stands for the term and the time of a report if they are unknown, as in the votes of older programs.
 const UNDATED: (u64, u64) = (0, 0);
 
-/// What every member knows about early acknowledgements. It is kept in memory only.
+/// What a member finds on its disk when it starts.
 #[derive(Clone, Copy, Debug)]
+pub(crate) struct Stored {
+    pub(crate) term: u64,
+    pub(crate) applied_term: u64,
+    pub(crate) last_index: u64,
+    pub(crate) has_ttls: bool,
+}
+
+/// The member that has received a ping.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Receiver {
+    pub(crate) term: u64,
+    /// The term on its disk.
+    pub(crate) durable_term: u64,
+    /// Identifies its process.
+    pub(crate) session: u64,
+    pub(crate) follows_sender: bool,
+}
+
+/// What every member knows about early acknowledgements. It is kept in memory only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EarlyAckNote {
     has_open_early_acks: bool,
     /// The term of the leader that has reported this, and the time of its clock in microseconds.
@@ -25,7 +48,16 @@ pub(crate) struct EarlyAckNote {
 
 impl EarlyAckNote {
     /// A member that has run before has forgotten its note, so it assumes the worst.
-    pub(crate) fn new(may_have_had_note: bool) -> Self {
+    pub(crate) fn at_start(stored: Stored) -> Self {
+        // A member confirms a note only after the leader's term is on its disk.
+        let has_run_before =
+            stored.last_index > LogPosition::FOUNDING.index || stored.term > stored.applied_term;
+        // A disk that looks new may be a restored copy. It is trusted only if it has imported TTLs, which
+        // the first election must not prolong.
+        Self::new(has_run_before || !stored.has_ttls)
+    }
+
+    fn new(may_have_had_note: bool) -> Self {
         Self { has_open_early_acks: may_have_had_note, newest: UNDATED }
     }
 
@@ -38,8 +70,16 @@ impl EarlyAckNote {
         *self = Self { has_open_early_acks: are_open, newest: (term, now.as_micros() as u64) };
     }
 
+    /// Notes the report in a ping of the leader, and returns the answer to any ping.
+    pub(crate) fn answer(&mut self, ping: &Ping, receiver: Receiver) -> Pong {
+        let Receiver { term, durable_term, session, follows_sender } = receiver;
+        let is_noted = follows_sender && self.on_leader_ping(term, session, ping);
+        let confirms = is_noted && durable_term >= term;
+        Pong { sent_micros: ping.sent_micros, noted_term: if confirms { term } else { 0 }, session }
+    }
+
     /// Returns whether this member, which is in `term`, has noted the open early acknowledgements of its leader.
-    pub(crate) fn on_leader_ping(&mut self, term: u64, session: u64, ping: &Ping) -> bool {
+    fn on_leader_ping(&mut self, term: u64, session: u64, ping: &Ping) -> bool {
         if ping.leads_term == 0 || ping.leads_term != term || (term, ping.sent_micros) <= self.newest {
             return false;
         }

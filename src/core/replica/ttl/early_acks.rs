@@ -39,10 +39,11 @@ use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::State;
 use crate::replica::state::version::ORIGINS_VERSION;
+use crate::replica::ttl::early_ack_report::EarlyAckReport;
 use crate::replica::ttl::leader_clock::Reading;
 use crate::replica::ttl::revocations::Revocations;
 use crate::store::v3::Lease;
-use crate::store::{ClusterTime, RESTARTED_TTL_MAX, RESTARTS_MAX};
+use crate::store::{ClusterTime, RESTARTED_TTL_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -89,11 +90,7 @@ impl LateKeepAlives {
 /// What a leader owes in its term.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyAcks {
-    /// There are open early acknowledgements until this entry is applied.
-    open_until: u64,
     waiting: Vec<LateKeepAlives>,
-    /// The time of the last ping that each member has noted.
-    noted: BTreeMap<u64, Duration>,
     /// The deadlines that the renewals of this leader give, also before they are applied. The key is the id
     /// and the TTL of a lease, because a client may grant a revoked id again with a shorter TTL.
     renewed_until: BTreeMap<(i64, i64), ClusterTime>,
@@ -181,9 +178,14 @@ impl EarlyAcks {
             .map(|late| (late.renewed_at, Duration::from_secs(late.shortest_ttl.unsigned_abs())))
     }
 
-    /// Opens early acknowledgements for the renewals that are not applied after half a tick. Returns whether
-    /// any are open, which the next pings must say.
-    pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
+    /// Opens early acknowledgements for the renewals that are not applied after half a tick.
+    pub(super) fn tick(
+        &mut self,
+        node: &RaftNode,
+        peers: &Peers,
+        report: &mut EarlyAckReport,
+        now: Duration,
+    ) {
         let config = node.config();
         self.waiting.retain(|late| now < late.arrived + config.request_timeout);
         self.renewed_until.retain(|_, deadline| *deadline >= node.state().time);
@@ -194,32 +196,29 @@ impl EarlyAcks {
             for late in &mut self.waiting {
                 if late.announced.is_none() && now >= late.arrived + config.tick / 2 {
                     late.announced = Some(now);
-                    self.open_until = self.open_until.max(late.index);
+                    report.announce(late.index);
                 }
             }
         }
-        node.applied() < self.open_until
-    }
-
-    /// A member has noted the ping that was sent at this time.
-    pub(crate) fn on_noted(&mut self, member: u64, sent: Duration) {
-        self.noted.insert(member, sent);
     }
 
     /// Returns the answers that are safe now, each with its member.
-    pub(crate) fn take_answers(&mut self, node: &RaftNode) -> Vec<(u64, Renewed)> {
+    pub(super) fn take_answers(&mut self, node: &RaftNode, report: &EarlyAckReport) -> Vec<(u64, Renewed)> {
         let mut answers = Vec::new();
         for mut late in std::mem::take(&mut self.waiting) {
             if node.applied() >= late.index {
                 answers.extend(late.answer(node.state(), |_| true));
                 continue;
             }
-            if !late.has_got_early_acks
-                && late.announced.is_some_and(|time| self.is_noted_by_quorum(node, time))
-            {
+            let is_noted_by_quorum =
+                |since| node.has_quorum_of(|id| id == node.id() || report.is_noted_by(id, since));
+            if !late.has_got_early_acks && late.announced.is_some_and(is_noted_by_quorum) {
                 let revoked = self.revocations.between(node.applied(), late.committed);
                 let is_safe = |lease: &Lease| {
-                    can_be_restarted(lease) && self.last_expiry.spares(lease) && !revoked.contains(lease.id)
+                    lease.ttl <= RESTARTED_TTL_MAX.into()
+                        && report.leaves_restart(lease.restarts, node.applied())
+                        && self.last_expiry.spares(lease)
+                        && !revoked.contains(lease.id)
                 };
                 answers.extend(late.answer(node.state(), is_safe));
                 // The remaining ones wait for the entry.
@@ -231,19 +230,6 @@ impl EarlyAcks {
         }
         answers
     }
-
-    /// Whether a quorum has noted a ping that was not sent before this time.
-    fn is_noted_by_quorum(&self, node: &RaftNode, since: Duration) -> bool {
-        // A ping carries its time in whole microseconds.
-        let is_recent = |sent: &Duration| sent.as_micros() >= since.as_micros();
-        node.has_quorum_of(|id| id == node.id() || self.noted.get(&id).is_some_and(is_recent))
-    }
-}
-
-/// Whether a restart by the next leader would renew this lease. The log may have one more restart than the
-/// applied state, before the renewal.
-fn can_be_restarted(lease: &Lease) -> bool {
-    lease.ttl <= RESTARTED_TTL_MAX.into() && lease.restarts < RESTARTS_MAX - 1
 }
 
 /// Whether every member reports late keep-alives and notes early acknowledgements. The programs that support this
@@ -263,14 +249,6 @@ mod tests {
     use super::*;
 
     const LEASE: Lease = Lease { id: 5, ttl: 10, deadline: ClusterTime(10_000), restarts: 0 };
-
-    #[test]
-    fn a_lease_needs_two_unused_restarts() {
-        assert_eq!(
-            [0, 1, 2, 3].map(|restarts| can_be_restarted(&Lease { restarts, ..LEASE })),
-            [true, true, false, false]
-        );
-    }
 
     #[test]
     fn an_earlier_renewal_protects_a_lease_from_an_expiry_until_its_own_deadline() {

@@ -1,8 +1,10 @@
 //! The part of a leader that advances cluster time, and decides when keys and leases expire.
 
 use crate::proto::command::{Batch, Entry};
+use crate::proto::peer::{Pong, Renewed};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
+use crate::replica::ttl::early_ack_report::EarlyAckReport;
 use crate::replica::ttl::early_acks::EarlyAcks;
 use crate::replica::ttl::leader_clock::LeaderClock;
 use crate::replica::ttl::outage::{AwaitedMachines, StallDetector};
@@ -29,15 +31,12 @@ pub(crate) struct Lessor {
     clock: LeaderClock,
     shortest_ttl: ShortestTtl,
     early_acks: EarlyAcks,
+    report: EarlyAckReport,
     stalls: StallDetector,
     /// The clock is stopped until they have returned.
     machines: Option<AwaitedMachines>,
     /// The cluster refuses renewals for lack of space. The clock is stopped meanwhile.
     are_renewals_blocked: bool,
-    /// There may have been an outage, and this leader has not restarted the TTLs yet.
-    must_restart: bool,
-    /// The index of the last entry that restarts them.
-    restart_index: u64,
     /// The index of the last entry without requests. Only such an entry expires keys.
     expiry_index: u64,
     /// See [`EXPIRY_GRACE_TICKS`].
@@ -55,16 +54,19 @@ impl Lessor {
         if machines.is_some() {
             clock.stop(now);
         }
+        let mut report = EarlyAckReport::default();
+        if must_restart {
+            report.require_restart();
+        }
         let grace = node.config().tick * EXPIRY_GRACE_TICKS;
         Self {
             shortest_ttl: ShortestTtl::new(&node.state().store, clock.read(now)),
             clock,
             early_acks: EarlyAcks::default(),
+            report,
             stalls: StallDetector::new(node, now),
             machines,
             are_renewals_blocked: false,
-            must_restart,
-            restart_index: 0,
             expiry_index: 0,
             grace_end: if node.is_single_voter() { Duration::ZERO } else { now + grace },
         }
@@ -86,7 +88,9 @@ impl Lessor {
     /// Blocked renewals are an outage, even if other writes commit. The TTLs restart when it begins, and stay
     /// whole until it ends.
     pub(crate) fn set_renewals_blocked(&mut self, are_blocked: bool) {
-        self.must_restart |= are_blocked && !self.are_renewals_blocked;
+        if are_blocked && !self.are_renewals_blocked {
+            self.report.require_restart();
+        }
         self.are_renewals_blocked = are_blocked;
     }
 
@@ -148,9 +152,20 @@ impl Lessor {
         self.shortest_ttl
             .forget_before(state.next_deadline().map_or(state.time, |next| next.min(state.time)));
         self.machines.take_if(|machines| machines.is_over(node, peers, now));
-        let is_restarting = self.must_restart || node.applied() < self.restart_index;
-        self.must_restart |= self.stalls.tick(node, is_restarting, now) && state.restarts_ttls();
-        self.early_acks.tick(node, peers, now) || self.must_restart || is_restarting
+        if self.stalls.tick(node, self.report.is_restarting(node.applied()), now) && state.restarts_ttls() {
+            self.report.require_restart();
+        }
+        self.early_acks.tick(node, peers, &mut self.report, now);
+        self.report.is_open(node.applied())
+    }
+
+    pub(crate) fn on_pong(&mut self, node: &RaftNode, from: u64, pong: &Pong) {
+        self.report.on_pong(node.raft().term, from, pong);
+    }
+
+    /// Returns the answers to late keep-alives that are safe now, each with its member.
+    pub(crate) fn take_answers(&mut self, node: &RaftNode) -> Vec<(u64, Renewed)> {
+        self.early_acks.take_answers(node, &self.report)
     }
 
     pub(crate) fn early_acks(&mut self) -> &mut EarlyAcks {
@@ -159,7 +174,7 @@ impl Lessor {
 
     /// The restart that this leader must propose. Nothing may expire before that.
     pub(crate) fn due_restart(&self, node: &RaftNode, now: Duration) -> Option<Restart> {
-        if !self.must_restart {
+        if !self.report.must_restart() {
             return None;
         }
         let (state, time) = (node.state(), self.clock.read(now));
@@ -174,7 +189,6 @@ impl Lessor {
 
     /// The last entries of this leader contain that restart.
     pub(crate) fn on_restarted(&mut self, node: &RaftNode) {
-        self.must_restart = false;
-        self.restart_index = node.last_index();
+        self.report.on_restart_proposed(node.last_index());
     }
 }

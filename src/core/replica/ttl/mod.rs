@@ -12,7 +12,8 @@
 //!   (`renewals`).
 //! - The *lessor* is the part of the leader that advances the clock and expires keys, as in etcd (`lessor`).
 //! - An *early acknowledgement* is the answer to a keep-alive whose entry is not committed yet (`early_acks`).
-//! - Each voter keeps a *note* of whether its leader has made any (`early_ack_note`).
+//! - The leader's pings *report* whether it has made any (`early_ack_report`). Each voter keeps a *note* of
+//!   the last report (`early_ack_note`).
 //!
 //! Every member has a [`Ttl`]. A leader also has a `Lessor`, from the moment at which it has applied an
 //! entry of its own term.
@@ -64,7 +65,8 @@
 //! when it has applied the renewal itself, and needs no early acknowledgement.
 
 mod clock;
-mod early_ack_note;
+pub(crate) mod early_ack_note;
+mod early_ack_report;
 mod early_acks;
 mod leader_clock;
 pub(crate) mod lessor;
@@ -76,10 +78,9 @@ mod shortest_ttl;
 
 use crate::proto::peer::Recovery;
 use crate::replica::config::Recovered;
-use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
 use crate::replica::ttl::clock::Clock;
-use crate::replica::ttl::early_ack_note::EarlyAckNote;
+use crate::replica::ttl::early_ack_note::{EarlyAckNote, Stored};
 use crate::replica::ttl::lessor::Lessor;
 use crate::replica::ttl::outage::AwaitedMachines;
 use crate::store::ClusterTime;
@@ -101,13 +102,13 @@ impl Ttl {
             Some((term, time)) if term >= state.applied.term => (term, time.max(state.time)),
             _ => (state.applied.term, state.time),
         };
-        // A member confirms a note only after the leader's term is on its disk.
-        let has_run_before = recovered.last_index() > LogPosition::FOUNDING.index
-            || recovered.hard_state.term > state.applied.term;
-        // A disk that looks new may be a restored copy. It is trusted only if it has imported TTLs, which
-        // the first election must not prolong.
-        let may_have_had_note = has_run_before || state.next_deadline().is_none();
-        Self { clock: Clock::new(term, time, now), early_ack_note: EarlyAckNote::new(may_have_had_note) }
+        let early_ack_note = EarlyAckNote::at_start(Stored {
+            term: recovered.hard_state.term,
+            applied_term: state.applied.term,
+            last_index: recovered.last_index(),
+            has_ttls: state.next_deadline().is_some(),
+        });
+        Self { clock: Clock::new(term, time, now), early_ack_note }
     }
 
     /// Creates the lessor of this leader. The leader must have applied an entry of its term, and so all
