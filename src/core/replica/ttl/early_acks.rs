@@ -29,8 +29,11 @@
 //! The leader acknowledges nothing early while a voter may run a release that does not know these rules.
 //!
 //! A keep-alive also waits for the disks if the next leader would not restart its lease: the TTL is
-//! above 60 s, or was restarted twice since its last renewal. And it waits if the leader's disk
-//! stopped just before it had stored the grant of the lease, or a change of the users.
+//! above 60 s, or was restarted twice since its last renewal, or the unapplied entries use up its restarts.
+//! And it waits if the leader's disk stopped just before it had stored the grant of the lease, or a change
+//! of the users.
+//!
+//! The model checker in `tests/model` explores the rules of `early_ack_note` and `early_ack_report`.
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry, Request};

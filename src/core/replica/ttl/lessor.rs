@@ -189,6 +189,6 @@ impl Lessor {
 
     /// The last entries of this leader contain that restart.
     pub(crate) fn on_restarted(&mut self, node: &RaftNode) {
-        self.report.on_restart_proposed(node.last_index());
+        self.report.on_restart_proposed(node.last_index(), node.applied());
     }
 }

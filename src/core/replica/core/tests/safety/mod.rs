@@ -62,6 +62,10 @@ fn messages(frames: &[Outgoing], kind: MessageType) -> impl Iterator<Item = &Mes
     frames.iter().flat_map(|outgoing| &outgoing.messages).filter(move |message| message.msg_type == kind)
 }
 
+fn close_port(net: &mut Net, at: u64, peer: u64) {
+    net.step_all(vec![(at, Input::Unreachable { peer }), (at, Input::PortClosed { peer })]);
+}
+
 /// Lets a disk in `Net::full` finish its writes.
 fn repair_disk(net: &mut Net, id: u64) {
     for write in net.full.remove(&id).unwrap() {

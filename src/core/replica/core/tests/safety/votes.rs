@@ -21,10 +21,6 @@ fn with_unused_vote(members: u64) -> Net {
     net
 }
 
-fn close_port(net: &mut Net, at: u64, peer: u64) {
-    net.step_all(vec![(at, Input::Unreachable { peer }), (at, Input::PortClosed { peer })]);
-}
-
 #[test]
 fn a_vote_in_a_known_term_waits_for_the_disk() {
     let mut net = with_unused_vote(3);
