@@ -1,8 +1,9 @@
 //! A new cluster commits its random value before its first write, and needs only a quorum for that.
 
 use super::net::Net;
-use super::recovery::followers;
+use super::recovery::{copy, followers};
 use super::*;
+use crate::store::{Command, Key};
 
 /// Three members with a leader, but without announcements.
 fn elected(newest: [u32; 3], absent: &[u64]) -> Net {
@@ -83,5 +84,24 @@ fn a_cluster_with_an_older_member_accepts_writes_without_the_value() {
             let state = net.members[&net.leader()].state();
             assert_eq!((state.usable_version(), state.foundings.len()), (older, 0));
         }
+    }
+}
+
+#[test]
+fn an_imported_ttl_does_not_run_before_the_bootstrap_is_complete() {
+    let key = Key::parse(b"/imported");
+    let import =
+        Command::Set { key: key.clone(), value: "v".into(), dir: false, ttl: Some(5_000), refresh: false };
+    let mut net = Net::with_programs(&[COMMAND_VERSION; 3]);
+    for id in 1..=3 {
+        let mut disk = copy(&net, id);
+        disk.state.store.apply(ClusterTime(0), &import).unwrap();
+        net.restart(id, disk);
+    }
+    net.run(200);
+    announce(&mut net, &[1, 2, 3]);
+    for (ticks, exists) in [(40, true), (20, false)] {
+        net.run(ticks);
+        assert_eq!(net.members[&1].state().store.contains(&key), exists);
     }
 }

@@ -423,7 +423,15 @@ fn the_state_refuses_invalid_changes() {
         (MemberChange::Promote { id: 9 }, ChangeError::NotFound),
     ];
     for (change, error) in table {
+        let before = net.members[&at].state().clone();
         assert_eq!(net.change(at, change), Err(error));
+        for member in net.members.values() {
+            let (state, voters) = (member.state(), member.node.raft().prs().conf().to_conf_state().voters);
+            assert!(state.applied > before.applied, "the request is in the log");
+            assert_eq!((&state.members, &state.membership), (&before.members, &before.membership));
+            assert_eq!(BTreeSet::from_iter(voters), BTreeSet::from([1, 2, 3]));
+            assert_eq!(member.node.raft().prs().iter().count(), 3);
+        }
     }
     net.change(at, MemberChange::Update { id: 2, peer_urls: urls("http://m2:2") }).unwrap();
     // Member 2 must have moved too, because member 1 has proved that it answers there.
@@ -474,4 +482,23 @@ fn a_member_is_admitted_only_with_the_data_directory_that_it_announced() {
     }
     assert_eq!(roster.admits(2, 6, 3), Ok(()), "its program is newer");
     assert_eq!(roster.admits(2, 6, 1), Err(Refused::Outdated), "it could not read the log");
+}
+
+/// Its own state lacks the removal, so it would check the next change against the wrong members.
+#[test]
+fn a_leader_that_stops_before_its_own_removal_proposes_no_further_change() {
+    let mut net = Net::founded(1..=3);
+    let (old, [removed, _]) = (net.leader(), super::recovery::followers(&net));
+    net.step(old, Input::Change { token: Token(1), change: MemberChange::Remove { id: removed } });
+    let member = net.members.get_mut(&removed).unwrap();
+    assert!(member.membership.is_own_removal_committed());
+    member.node.raft_mut().become_candidate();
+    member.node.raft_mut().become_leader();
+
+    let first_of_term = member.node.last_index();
+    net.cut.insert(removed);
+    net.step(removed, Input::Change { token: Token(2), change: add(4) });
+    net.run(3);
+    assert!(net.members[&removed].status().leads);
+    assert_eq!(net.members[&removed].node.last_index(), first_of_term);
 }

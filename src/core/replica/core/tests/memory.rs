@@ -47,6 +47,7 @@ fn a_member_without_keys_only_votes_until_it_has_the_snapshot() {
         let (mut net, behind) = with_lagging_follower();
         let (first_leader, (message, state)) = (net.leader(), snapshot(&net, behind));
         let member = net.members.get_mut(&behind).unwrap();
+        let last_index = member.node.last_index();
         let (applied, digest) = (member.state().applied, member.state().store.digest());
         assert!(
             matches!(member.drop_keys(&message, &state), DroppedKeys::Dropped { old, .. } if old.node_count() == 1)
@@ -60,6 +61,7 @@ fn a_member_without_keys_only_votes_until_it_has_the_snapshot() {
         assert!(!net.replies.iter().any(|(_, reply)| matches!(reply, Reply::Read { .. })));
         let member = &net.members[&behind];
         assert!(member.awaits_snapshot() && member.state().applied == applied && net.leader() != behind);
+        assert_eq!(member.node.last_index(), last_index, "it takes no entries");
 
         net.step(behind, Input::Snapshot { message, state });
         let member = &net.members[&behind];

@@ -45,3 +45,20 @@ fn all_members_have_the_same_copy() {
         assert!(state.store.nodes().eq(expected.store.nodes()));
     }
 }
+
+#[test]
+fn the_ttls_of_a_copy_start_at_the_cut_over() {
+    let mut net = Net::founded(1..=3);
+    migrate(&mut net, 1, MigrationStep::Begin(MigrationSource::default()));
+    migrate(&mut net, 1, MigrationStep::Claim(5));
+    let events = vec![event("/a", 42, 5_001)];
+    migrate(&mut net, 1, MigrationStep::Import(Import { copier: 5, events, index: 50, ..Import::default() }));
+    net.run(200);
+    migrate(&mut net, 1, MigrationStep::CutOver(MigrationCutOver { force: false }));
+    let finish = MigrationFinish { copier: 5, last_index: 50, ..MigrationFinish::default() };
+    migrate(&mut net, 1, MigrationStep::Finish(finish));
+    for (ticks, exists) in [(35, true), (10, false)] {
+        net.run(ticks);
+        assert_eq!(net.members[&1].state().store.contains(&crate::store::Key::parse(b"/a")), exists);
+    }
+}

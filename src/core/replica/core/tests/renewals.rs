@@ -207,3 +207,52 @@ fn a_leader_with_a_full_queue_still_takes_renewals() {
     assert!((0..200).any(|number| !is_taken(number, large.clone())));
     assert!(is_taken(200, set("/live", "a")));
 }
+
+#[test]
+fn at_the_quota_renewals_succeed_and_dead_services_expire() {
+    let mut net = with_services();
+    net.quota = 1;
+    (1..=3).for_each(|id| net.restart_unchanged(id));
+    net.run(40);
+    assert!(!write(&mut net, 1, set("/new", "a")));
+    assert_eq!(dead_services(&net), [true; 2]);
+    for round in 0..u64::from(TTL_TICKS) / 5 + 2 {
+        assert_eq!(renew(&mut net, round % 3 + 1), [true; 5]);
+    }
+    assert_eq!(dead_services(&net), [false; 2]);
+}
+
+/// The TTL is too long to be restarted, so only the stopped clock keeps the key.
+#[test]
+fn time_without_a_leader_or_with_hanging_disks_does_not_count() {
+    for disks_hang in [false, true] {
+        let mut net = with_services();
+        let (value, ttl) = (Bytes::new(), Some(70_000));
+        assert!(write(
+            &mut net,
+            1,
+            Command::Set { key: key("/long"), value, dir: false, ttl, refresh: false }
+        ));
+        net.run(600);
+        if disks_hang {
+            net.full.extend((1..=3).map(|id| (id, vec![])));
+        } else {
+            net.cut.extend(1..=3);
+        }
+        net.replies.clear();
+        net.step(1, Input::Write { token: Token(2), command: set("/live", "a") });
+        net.run(300);
+        assert!(!net.replies.iter().any(|(_, reply)| matches!(reply, Reply::Write { .. })));
+
+        net.cut.clear();
+        for (id, writes) in std::mem::take(&mut net.full) {
+            net.step_all(
+                writes.iter().map(|write| (id, Input::Persisted { number: write.number })).collect(),
+            );
+        }
+        for (ticks, exists) in [(50, true), (100, false)] {
+            net.run(ticks);
+            assert_eq!(net.members[&1].state().store.contains(&key("/long")), exists, "{disks_hang}");
+        }
+    }
+}

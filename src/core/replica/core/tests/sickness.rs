@@ -1,6 +1,6 @@
 //! Members that are slow, far behind or missing, and clients that give up.
 
-use super::net::{LOG_HELD_BYTES, Net};
+use super::net::{LOG_HELD_BYTES, Net, frame};
 use super::recovery::followers;
 use super::*;
 use crate::store::{Command, Key};
@@ -177,4 +177,60 @@ fn upgraded_founders_do_not_enable_a_version_without_the_operator() {
     }
     let state = net.members[&1].state();
     assert_eq!((state.members[&2].command_version, state.usable_version()), (2, 1));
+}
+
+#[test]
+fn a_snapshot_has_the_position_the_membership_and_the_data_of_one_state() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [behind, _]) = (net.leader(), followers(&net));
+    net.cut.insert(behind);
+    let add = MemberChange::Add { id: 4, peer_urls: vec!["http://m4:1".into()], standby: true };
+    net.change(leader, add).unwrap();
+    fill(&mut net, 8);
+    net.logs.clear();
+
+    // The leader's log goes on after its applied state, and the follower takes none of that.
+    net.full.extend(net.members.keys().filter(|id| **id != behind).map(|id| (*id, vec![])));
+    net.step(leader, Input::Write { token: Token(2), command: set("/uncommitted", 0, None) });
+    net.members.get_mut(&behind).unwrap().hold_entries(true);
+    net.cut.clear();
+    net.run(8);
+    assert_eq!(net.snapshots, 1);
+
+    let (sent, receiver) = (net.members[&leader].state(), &net.members[&behind]);
+    assert!(sent.applied.index < net.members[&leader].node.last_index());
+    assert_eq!((receiver.state().applied, receiver.node.log().last_position()), (sent.applied, sent.applied));
+    assert_eq!(receiver.node.raft().prs().conf().to_conf_state().learners, [4]);
+    assert_eq!((&receiver.state().members, &receiver.state().membership), (&sent.members, &sent.membership));
+    assert!(has_key(&net, behind, "/large") && receiver.state().store.nodes().eq(sent.store.nodes()));
+}
+
+#[test]
+fn appends_from_the_disk_have_committed_entries_and_commit_no_further_ones() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [behind, _]) = (net.leader(), followers(&net));
+    net.cut.insert(behind);
+    fill(&mut net, 8);
+    let (in_memory, log) = (net.members[&leader].node.log().base().index, net.written(leader));
+    assert!(in_memory <= net.members[&leader].node.committed());
+
+    net.cut.clear();
+    net.delayed = Some((leader, behind));
+    let mut checked = 0;
+    for _ in 0..30 {
+        net.run(1);
+        for outgoing in std::mem::take(&mut net.under_way) {
+            let appends = outgoing.messages.iter().filter(|message| !message.entries.is_empty());
+            for append in appends.filter(|append| append.index < in_memory) {
+                let first = log.iter().position(|entry| entry.index == append.index + 1).unwrap();
+                assert!(log[first..].starts_with(&append.entries));
+                assert_eq!(append.commit, append.index + append.entries.len() as u64);
+                assert!(append.commit <= in_memory);
+                checked += 1;
+            }
+            net.step(behind, frame(leader, outgoing));
+        }
+    }
+    assert!(checked > 1 && net.snapshots == 0);
+    assert_eq!(net.members[&behind].state().applied, net.members[&leader].state().applied);
 }

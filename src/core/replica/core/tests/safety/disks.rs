@@ -2,6 +2,17 @@
 
 use super::*;
 
+/// Whether a follower campaigns when its leader asks it to, or after it has lost its leader.
+fn campaigns(net: &mut Net, from: u64, to: u64) -> bool {
+    net.cut.insert(to);
+    let (msg_type, term) = (MessageType::MsgTimeoutNow, net.members[&to].status().term);
+    deliver_message(net, Message { msg_type, from, to, term, ..Message::default() });
+    (0..40).any(|_| {
+        net.run(1);
+        net.members[&to].node.raft().state != raft::StateRole::Follower
+    })
+}
+
 #[test]
 fn followers_with_stuck_disks_confirm_reads_but_no_write() {
     let (mut net, leader, followers) = three_voters();
@@ -10,6 +21,8 @@ fn followers_with_stuck_disks_confirm_reads_but_no_write() {
     let sent = intercept(&mut net, followers[0], leader, |net| net.run(1));
     let reported = sent.iter().find_map(|outgoing| outgoing.leader_status.as_ref()).unwrap();
     assert_eq!(reported.received_index, net.members[&leader].node.last_index());
+    deliver(&mut net, followers[0], leader, &sent);
+    assert!(net.members[&leader].node.matched(followers[0]) < reported.received_index);
     assert_eq!(read(&mut net, leader).as_deref(), Some("old"));
     repair_disk(&mut net, followers[0]);
     assert!(is_acknowledged(&net));
@@ -28,12 +41,14 @@ fn a_leader_with_a_stuck_disk_does_not_count_itself() {
 #[test]
 fn a_follower_that_has_applied_unwritten_entries_does_not_campaign() {
     let (mut net, from, [to, _]) = three_voters();
+    let acknowledged = net.members[&from].node.matched(to);
     net.full.insert(to, vec![]);
     assert!(net.write(from, "new"));
     assert_eq!(read(&mut net, to).as_deref(), Some("new"));
-    let (msg_type, term) = (MessageType::MsgTimeoutNow, net.members[&from].status().term);
-    deliver_message(&mut net, Message { msg_type, from, to, term, ..Message::default() });
-    assert_eq!(net.members[&to].status().term, term);
+    assert_eq!(net.members[&from].node.matched(to), acknowledged);
+    assert!(!campaigns(&mut net, from, to));
+    repair_disk(&mut net, to);
+    assert!(campaigns(&mut net, from, to));
 }
 
 #[test]
@@ -90,4 +105,45 @@ fn a_follower_with_a_stuck_disk_rejects_entries_at_once() {
     let gap = Message { msg_type, from, to, term, index: 99, log_term: term, ..Message::default() };
     let sent = intercept(&mut net, to, from, |net| deliver_message(net, gap));
     assert!(messages(&sent, MessageType::MsgAppendResponse).any(|answer| answer.reject));
+}
+
+#[test]
+fn a_follower_that_has_applied_an_unwritten_membership_change_does_not_campaign() {
+    let (mut net, leader, [follower, _]) = three_voters();
+    // The disk stores the entry, but not that it is committed.
+    net.slow.extend([leader, follower]);
+    net.cut.insert(6 - leader - follower);
+    let add = MemberChange::Add { id: 4, peer_urls: info(4).peer_urls, standby: true };
+    net.step(leader, Input::Change { token: Token(4), change: add });
+    let change = net.members[&follower].log_entries().pop().filter(changes_members).unwrap().index;
+    net.slow.clear();
+    net.full.insert(follower, vec![]);
+    net.run(3);
+    assert!(net.members[&follower].state().members.contains_key(&4));
+    assert!(net.committed[&follower] < change);
+
+    assert!(!campaigns(&mut net, leader, follower));
+    repair_disk(&mut net, follower);
+    assert!(campaigns(&mut net, leader, follower));
+}
+
+#[test]
+fn a_follower_with_a_stuck_disk_answers_heartbeats_but_does_not_vote() {
+    let (mut net, leader, [voter, candidate]) = three_voters();
+    net.full.insert(voter, vec![]);
+    let (msg_type, term) = (MessageType::MsgTimeoutNow, net.members[&leader].status().term);
+    let sent = intercept(&mut net, voter, candidate, |net| {
+        deliver_message(net, Message { msg_type, from: leader, to: candidate, term, ..Message::default() });
+        net.run(2);
+    });
+    assert_eq!(net.members[&voter].node.raft().vote, candidate);
+    assert_ne!(messages(&sent, MessageType::MsgHeartbeatResponse).count(), 0);
+    for kind in [MessageType::MsgRequestVoteResponse, MessageType::MsgAppendResponse] {
+        assert!(messages(&sent, kind).all(|answer| answer.reject), "{kind:?}");
+    }
+
+    let sent = intercept(&mut net, voter, candidate, |net| repair_disk(net, voter));
+    for kind in [MessageType::MsgRequestVoteResponse, MessageType::MsgAppendResponse] {
+        assert!(messages(&sent, kind).any(|answer| !answer.reject), "{kind:?}");
+    }
 }

@@ -51,18 +51,20 @@ fn a_shortened_probe_acknowledges_no_entries() {
 
 #[test]
 fn the_snapshot_of_another_founding_is_refused() {
-    let mut net = with_absent_member();
-    let (from, to) = (net.leader(), 3 - net.leader());
-    let mut state = net.members[&from].state().clone();
-    std::sync::Arc::make_mut(&mut state.foundings)[0].value ^= 1;
-    state.applied.index += 10;
-    let (msg_type, at) = (MessageType::MsgSnapshot, state.applied);
-    let mut message = Message { msg_type, from, to, term: at.term, ..Message::default() };
-    let metadata = message.mut_snapshot().mut_metadata();
-    (metadata.index, metadata.term) = (at.index, at.term);
-    metadata.set_conf_state(state.membership.clone());
-    net.step(to, Input::Snapshot { message: Box::new(message), state: Box::new(state) });
-    assert_ne!(net.members[&to].state().applied, at);
+    for is_foreign in [false, true] {
+        let mut net = with_absent_member();
+        let (from, to) = (net.leader(), 3 - net.leader());
+        let mut state = net.members[&from].state().clone();
+        std::sync::Arc::make_mut(&mut state.foundings)[0].value ^= u64::from(is_foreign);
+        state.applied.index += 10;
+        let (msg_type, at) = (MessageType::MsgSnapshot, state.applied);
+        let mut message = Message { msg_type, from, to, term: at.term, ..Message::default() };
+        let metadata = message.mut_snapshot().mut_metadata();
+        (metadata.index, metadata.term) = (at.index, at.term);
+        metadata.set_conf_state(state.membership.clone());
+        net.step(to, Input::Snapshot { message: Box::new(message), state: Box::new(state) });
+        assert_eq!(net.members[&to].state().applied != at, is_foreign);
+    }
 }
 
 #[test]
@@ -98,4 +100,26 @@ fn raft_ignores_the_borrowed_fields() {
         };
         assert_eq!(outcome(borrow), outcome(|_| {}), "{msg_type:?}");
     }
+}
+
+#[test]
+fn a_member_keeps_its_data_when_it_meets_another_bootstrap_with_a_longer_log() {
+    let mut net = with_absent_member();
+    net.cut.clear();
+    assert!(net.write(net.leader(), "kept"));
+    let digest = net.members[&3].state().store.digest();
+
+    // The logs agree in all terms and indexes, so only the random value tells them apart.
+    net.cut.insert(3);
+    for id in [1, 2] {
+        let mut disk = copy(&net, id);
+        std::sync::Arc::make_mut(&mut disk.state.foundings)[0].value ^= 1;
+        net.restart(id, disk);
+    }
+    net.run(60);
+    assert!(net.write(net.leader(), "foreign"));
+    net.cut.clear();
+    net.run(320);
+    assert_eq!(net.members[&3].state().store.digest(), digest);
+    assert!([3, net.leader()].iter().all(|id| net.members[id].split().is_some()));
 }
