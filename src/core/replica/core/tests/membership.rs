@@ -291,8 +291,16 @@ fn after_the_answer_to_a_removal_the_cluster_does_not_need_the_removed_member() 
         net.cut_when_answered.extend([removed, leader]);
         net.replies.clear();
         let asked = if leader_asks { leader } else { knows };
+        // The leader's frames that are under way at the answer are lost.
+        net.delayed = Some((leader, knows));
         net.step(asked, Input::Change { token: Token(99), change: MemberChange::Remove { id: removed } });
-        net.run(10);
+        for _ in 0..10 {
+            net.run(1);
+            while net.replies.is_empty() && !net.under_way.is_empty() {
+                let outgoing = net.under_way.remove(0);
+                net.step(knows, super::net::frame(leader, outgoing));
+            }
+        }
         assert!(matches!(net.replies[..], [(_, Reply::Changed { result: Ok(_), .. })]), "{:?}", net.replies);
         assert!(net.cut.contains(&removed) && net.cut.contains(&leader));
         net.cut.remove(&behind);

@@ -256,3 +256,27 @@ fn time_without_a_leader_or_with_hanging_disks_does_not_count() {
         }
     }
 }
+
+#[test]
+fn a_renewal_overtakes_the_writes_that_wait_for_a_full_window() {
+    let mut net = with_services();
+    let leader = net.leader();
+    net.silent.extend(followers(&net));
+    let value = Bytes::from(vec![1; 1 << 20]);
+    let large = Command::Set { key: key("/large"), value, dir: false, ttl: None, refresh: false };
+    for _ in 0..16 {
+        net.step(leader, Input::Write { token: Token(2), command: large.clone() });
+    }
+    net.replies.clear();
+    net.step(leader, Input::Write { token: Token(3), command: set("/live", "a") });
+    net.run(1);
+    net.silent.clear();
+    net.run(20);
+
+    let tokens = net.replies.iter().map(|(_, reply)| match reply {
+        Reply::Write { token, result: Ok(_) } => token.0,
+        other => panic!("{other:?}"),
+    });
+    let tokens: Vec<u64> = tokens.collect();
+    assert_eq!((tokens.len(), tokens.last()), (17, Some(&2)), "{tokens:?}");
+}
