@@ -75,8 +75,8 @@
 //! - **Logs** are events of `tracing`, inside a span `member` with the name. Where one names a flag, such
 //!   as `-force-new-cluster`, use the field of [`Config`] with that name.
 //! - **Systems.** Linux on x86-64 and aarch64. macOS is only for development: the Rust code passes
-//!   `cargo check` for it, but has never run there, and its log would not survive a power cut. On Apple's
-//!   processors, the crate `raft` needs a `protoc` 3.x in `PROTOC`.
+//!   `cargo check` for it, but has never run there, and its log would not survive a power cut. On Apple
+//!   silicon, the crate `raft` needs a `protoc` 3.x in `PROTOC`.
 //!
 //! The dependencies can affect your build:
 //!
@@ -85,19 +85,19 @@
 //! | `log` with a feature such as `release_max_level_info` | A compile error, because `raft-engine` sets `max_level_trace` and `release_max_level_debug`. | Drop your feature, and call `log::set_max_level`. |
 //! | `rustls` with its default provider | Quorate adds `ring`. With two providers, your `ClientConfig::builder()` panics. | Call `install_default()` of your provider first. Quorate installs none. |
 //! | `reqwest` 0.13 without a TLS feature | Quorate turns on `rustls-no-provider`, so your `reqwest::Client::new()` panics. | Turn on its feature `rustls`, or first call `rustls::crypto::ring::default_provider().install_default()`. |
-//! | `openssl` | It is compiled and linked statically, and may not find the authorities of the system. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
+//! | `openssl` | It is compiled and linked statically, and may not find the system's CA certificates. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
 //! | `cargo audit` | It fails for RUSTSEC-2024-0437 (recursion in `protobuf` 2), and warns that `fxhash` and `instant` are unmaintained. | Pass `--ignore RUSTSEC-2024-0437`. That crate decodes only Raft's messages, from members. |
 //! | `prometheus` 0.13 | Its default registry gets the metrics `raft_engine_*`. | Use a registry of your own. |
 //!
 //! # Features
 //!
-//! The default features are for the programs `quorate` and `etcdctl`. Other programs compile faster without them:
+//! The default features are for the binaries `quorate` and `etcdctl`. Other programs compile faster without them:
 //!
 //! ```toml
 //! quorate = { path = "../quorate", default-features = false, features = ["v3"] }
 //! ```
 //!
-//! - `server` contains the command line, the log and other parts that only the two programs need.
+//! - `server` contains the command line, the log and other parts that only the two binaries need.
 //! - `v3` serves the v3 API on the client port, and adds its client, [`v3`].
 //! - `web` adds the web page at `/` of the client port.
 

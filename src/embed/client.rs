@@ -208,7 +208,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Trusts only the certificate authorities in this file (PEM), and not those of the system.
+    /// Trusts only the CA certificates in this PEM file, instead of the system's.
     ///
     /// The client reads its files again for each new connection, so they can be renewed while the program
     /// runs. While one of them is invalid or half written, it keeps their earlier content, and logs a warning.
@@ -226,7 +226,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Trusts only these certificate authorities (PEM), and not those of the system.
+    /// Trusts only these CA certificates (PEM), instead of the system's.
     #[must_use]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.settings = self.settings.ca_pem(pem);

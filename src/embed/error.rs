@@ -15,7 +15,7 @@ const NO_QUORUM_AFTER_CHANGE: &str = "etcdserver: re-configuration failed due to
 /// Why a request failed.
 ///
 /// After [`Error::MaybeApplied`], a write may or may not take effect. After every other error, it has
-/// changed nothing, unless it is a write that the [client repeats](crate::Client#when-members-fail-or-change).
+/// changed nothing, unless it is a write that the [client retries](crate::Client#when-members-fail-or-change).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -38,7 +38,7 @@ pub enum Error {
     #[error("no quorum: {0}")]
     NoQuorum(String),
     /// Nobody has confirmed the write in time, and it may still take effect. Read the key before you
-    /// repeat the write.
+    /// retry the write.
     #[error("the write may have been applied: {0}")]
     MaybeApplied(String),
     /// No member could serve the request: the connections failed, or the member is stopping or
@@ -52,7 +52,7 @@ pub enum Error {
     /// The keyspace has reached its quota, or the disks are full. Reads and deletes still work.
     #[error("no space: {0}")]
     NoSpace(String),
-    /// The user has no right to this request.
+    /// The user has no permission for this request.
     #[error("permission denied: {0}")]
     PermissionDenied(String),
     /// The request or the configuration of the client is invalid, or the cluster refused it for
@@ -73,7 +73,7 @@ pub enum Error {
 impl Error {
     /// Whether the cause is temporary, so that the request may succeed later.
     ///
-    /// This includes [`Error::MaybeApplied`]. After that error, repeat only a write that may be applied twice.
+    /// This includes [`Error::MaybeApplied`]. After that error, retry only an idempotent write.
     ///
     /// If an embedded member has stopped, only a new client can succeed. So a retry loop must also check
     /// [`Client::is_stopped`](crate::Client::is_stopped).

@@ -113,7 +113,7 @@ impl Client {
     ///
     /// Call this when all members run the new version of Quorate. Afterwards, no member can go back to
     /// the old one. Returns `false` if the upgrade stays open, because some members are older than others.
-    /// A repeated call does no harm. An etcd responds with [`Error::Invalid`].
+    /// The call is idempotent. An etcd responds with [`Error::Invalid`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].

@@ -229,7 +229,7 @@ impl Client {
         }
     }
 
-    /// Reads the newest index with a quorum. The user needs the right to `key`.
+    /// Reads the newest index with a quorum. The user needs permission to read `key`.
     pub(super) async fn current_index(&self, key: &str) -> Result<u64, Error> {
         let (Lookup::Found(Read { index, .. }) | Lookup::Missing { index, .. }) =
             self.look_up(key, false, Depth::Node).await?;

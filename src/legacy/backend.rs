@@ -113,7 +113,7 @@ impl BackendError {
     }
 }
 
-/// Why a change of the members failed.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// The cluster refused the change.

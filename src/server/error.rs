@@ -12,7 +12,7 @@ use std::{fmt, io};
 /// The reason why a member cannot start. Each message is one line with the problem and a solution.
 ///
 /// The messages name the fields of [`Config`](super::config::Config) and the methods of
-/// [`Client`](crate::Client). The program `quorate` prints its flags and commands instead.
+/// [`Client`](crate::Client). The binary `quorate` prints its flags and commands instead.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
@@ -46,7 +46,7 @@ pub enum StartError {
     Damaged(String),
     /// The backup cannot be restored.
     Backup(String),
-    /// A newer version of the program wrote the data directory.
+    /// A newer version of Quorate wrote the data directory.
     Newer(String),
     /// The running cluster does not know this member.
     NotAdded {

@@ -25,8 +25,8 @@ impl Server {
     /// Otherwise, it continues with this data.
     ///
     /// Returns when the member listens for clients. In a new cluster with a discovery token or a
-    /// secret, it first waits for the other founders. Use [`Server::ready`] to wait until the member
-    /// accepts writes.
+    /// secret, it first waits for the other initial members. Use [`Server::ready`] to wait until the
+    /// member accepts writes.
     ///
     /// # Errors
     /// The reason why the member cannot start. No thread of it is left running, and the start can

@@ -100,7 +100,7 @@ impl Server {
     /// Makes this member the only one of its cluster, after a majority of the voters is lost for good.
     ///
     /// **Writes that only the missing members have stored are lost.** So show the plan to a person first, and never
-    /// call this from a timer: members that only seem to be lost would be a second cluster.
+    /// call this from a timer: members that only seem to be lost would cause a split brain.
     ///
     /// The member stops, and starts again. Clients from [`Server::client`] end with it, as after a shutdown, so get
     /// new ones. The other members stop with [`StopCause::Superseded`](crate::StopCause) when they reach this one.
@@ -116,8 +116,8 @@ impl Server {
     /// ```
     ///
     /// # Errors
-    /// The members are asked again, and the call is refused unless that gives the same plan. So a repeated call
-    /// changes nothing.
+    /// The call asks the members again, and fails unless their answers lead to the same plan. So a
+    /// repeated call changes nothing.
     ///
     /// # Cancel safety
     /// **Dropping the future can leave the member stopped,** with or without the recovery. So run this call

@@ -32,7 +32,7 @@ pub enum StorageError {
         /// The problem and the remedy.
         reason: String,
     },
-    /// The file was written by a newer version of the program.
+    /// The file was written by a newer version of Quorate.
     #[error("{} has format {found}, but this version reads formats up to {supported}; start the version that wrote it, or a newer one",
         .path.display())]
     NewerFormat {
@@ -40,7 +40,7 @@ pub enum StorageError {
         path: PathBuf,
         /// Its format.
         found: u64,
-        /// The newest format that this program reads.
+        /// The newest format that this version reads.
         supported: u64,
     },
     /// The operating system denied access.

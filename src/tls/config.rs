@@ -12,7 +12,7 @@ pub(super) const TUNNEL_PROTOCOL: &[u8] = b"quorate-client";
 /// The files of one port, in the PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate of this member, followed by those of intermediate authorities.
+    /// The certificate of this member, followed by those of intermediate CAs.
     pub cert: Option<PathBuf>,
     /// The private key of this certificate.
     pub key: Option<PathBuf>,
@@ -20,9 +20,9 @@ pub struct TlsFiles {
     pub client_cert: Option<PathBuf>,
     /// The private key of the certificate for these connections.
     pub client_key: Option<PathBuf>,
-    /// The authorities of the other side. If set, callers need a certificate from one of them.
+    /// The CAs of the other side. If set, callers need a certificate from one of them.
     pub trusted_ca: Option<PathBuf>,
-    /// Revocation lists of these authorities.
+    /// Revocation lists of these CAs.
     pub crl: Option<PathBuf>,
 }
 

@@ -75,7 +75,7 @@ impl Client {
         Ok(seconds(self.read_lease(lease, false).await?.ttl))
     }
 
-    /// Returns the keys of a lease in the order of their bytes. The user needs the right to read them.
+    /// Returns the keys of a lease in the order of their bytes. The user needs permission to read them.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
     ///

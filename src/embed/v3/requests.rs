@@ -225,7 +225,7 @@ impl Put {
         self
     }
 
-    /// Also returns the key as it was before. The user needs the right to read it.
+    /// Also returns the key as it was before. The user needs permission to read it.
     pub fn with_previous(mut self) -> Self {
         self.request.prev_kv = true;
         self
@@ -248,7 +248,7 @@ pub struct Delete {
 }
 
 impl Delete {
-    /// Also returns the deleted keys. The user needs the right to read them.
+    /// Also returns the deleted keys. The user needs permission to read them.
     pub fn with_previous(mut self) -> Self {
         self.request.prev_kv = true;
         self

@@ -42,7 +42,7 @@ impl<T> State<T> {
 }
 
 impl<T: Clone> View<T> {
-    /// Returns the keys. This neither waits nor copies them, so call it for each look-up.
+    /// Returns the keys. This neither waits nor copies them, so call it for each lookup.
     #[must_use]
     pub fn current(&self) -> Snapshot<T> {
         self.state.borrow().snapshot.clone()
@@ -62,7 +62,7 @@ impl<T: Clone> View<T> {
     ///
     /// # Errors
     /// The view has ended, and stays stale: with [`Error::Stopped`] after the end of the embedded member,
-    /// and with [`Error::PermissionDenied`] if the user has lost the right to the keys.
+    /// and with [`Error::PermissionDenied`] if the user may no longer read the keys.
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
             let (version, is_stale, fresh_until) = {

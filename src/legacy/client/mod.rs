@@ -139,7 +139,7 @@ impl ClientBuilder {
         Self(self.0.keys_prefix(&prefix.into()))
     }
 
-    /// Trusts only these certificate authorities (PEM).
+    /// Trusts only these CA certificates (PEM).
     #[must_use]
     pub fn ca_pem(self, pem: impl Into<Vec<u8>>) -> Self {
         Self(self.0.ca_pem(pem))

@@ -53,7 +53,7 @@ use std::time::Duration;
 pub struct Config {
     /// The name of the member, unique in its cluster.
     pub name: String,
-    /// The directory for the data of the member. `None`: `<name>.etcd` in the working directory.
+    /// The directory for the member's data. `None`: `<name>.etcd` in the working directory.
     pub data_dir: Option<PathBuf>,
     /// A separate directory for the log of a new member, for example on another disk.
     pub wal_dir: Option<PathBuf>,
@@ -79,7 +79,7 @@ pub struct Config {
     /// password. `client_tls.trusted_ca` alone also requires the certificate, but ignores its name.
     pub client_cert_auth: bool,
     /// Certificates for `https://` URLs of members. Without `trusted_ca`, callers need none, and the
-    /// member trusts the authorities of the system when it calls others.
+    /// member trusts the system's CAs when it calls others.
     pub peer_tls: TlsFiles,
     /// Whether callers of the peer port need a certificate even without `peer_tls.trusted_ca`.
     pub peer_client_cert_auth: bool,
@@ -125,7 +125,7 @@ pub struct Config {
     /// Peer URLs of members, through which a machine joins if its discovery service or its list leads to none.
     /// A host name may stand for several members.
     pub peers: Vec<HttpUrl>,
-    /// Whether votes move to living members, and dead standbys are dropped. With `None`, this is on for a
+    /// Whether votes move to live members, and dead standbys are dropped. With `None`, this is on for a
     /// new cluster that forms from a discovery token, or from a list and a secret.
     ///
     /// This field and those that begin with `cluster_` are the first settings of the cluster. They have no
@@ -143,7 +143,8 @@ pub struct Config {
     pub cluster_sync_interval: Duration,
     /// The zone, rack or room of this machine. Self-healing spreads the votes over the zones.
     pub zone: String,
-    /// Whether self-healing may give this member a vote. If not, it also takes the vote of a founder.
+    /// Whether self-healing may give this member a vote. If not, self-healing also removes the
+    /// vote that it has as an initial member.
     pub may_vote: bool,
     /// Remove all other members from the cluster. The last resort after a permanent loss of quorum.
     pub force_new_cluster: bool,
@@ -154,7 +155,7 @@ pub struct Config {
     pub accept_state_at: Option<u64>,
     /// Reject membership changes after which the running members would not be a quorum.
     pub strict_reconfig_check: bool,
-    /// As the leader, hand over to a member with a clearly better disk or network.
+    /// Whether the leader transfers leadership to a member with a clearly better disk or network.
     pub leader_handover: bool,
     /// Interval of the leader's heartbeats.
     pub heartbeat_interval: Duration,
@@ -191,7 +192,7 @@ pub struct Config {
     /// [`serve`](crate::server::serve) uses this, because an embedding program creates these threads.
     ///
     /// These threads do not preempt others when they wake up. On an idle machine, writes were 10 %
-    /// and reads 17 % faster. While other programs used all processors, a single writer was 28 %
+    /// and reads 17 % faster. While other programs used all cores, a single writer was 28 %
     /// slower.
     pub(crate) batch_scheduling: bool,
     /// Origins of web pages that may use the API. `*` stands for any.
@@ -204,8 +205,8 @@ pub struct Config {
     pub strict_reads: bool,
     /// Whether the web page offers to change keys.
     pub web_editing: bool,
-    /// Whether clients without credentials get all rights when authentication is enabled, as in
-    /// etcd. By default, they get none.
+    /// Whether clients without credentials get all permissions when authentication is enabled, as
+    /// in etcd. By default, they get none.
     pub auth_guest: bool,
     /// Whether clients can use the keys of the v2 API and the discovery service.
     pub enable_v2: bool,
@@ -442,7 +443,7 @@ pub enum Bootstrap {
 pub struct ConfigError(pub(crate) String);
 
 impl Config {
-    /// The defaults of the program `quorate`.
+    /// The defaults of the binary `quorate`.
     #[cfg(feature = "server")]
     pub(crate) fn for_operator() -> Self {
         Self { audience: Audience::Operator, ..Self::default() }
