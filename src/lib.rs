@@ -49,9 +49,9 @@
 //!
 //! # Where v2 and v3 differ
 //!
-//! [`Client`] has the calls of the v2 API, and [`Client::v3`] returns those of v3. Prefer v3 in a new
-//! program: it has transactions, fair locks, and views that never show half of a transaction. Both use
-//! the same keys, but some calls with one name have different meanings:
+//! **[`Client`] at the root of this crate uses the v2 API.** [`Client::v3`] returns the client for v3.
+//! Prefer v3 in a new program: it has transactions, fair locks, and views that never show half of a
+//! transaction. Both use the same keys, but some calls with one name have different meanings:
 //!
 //! | call | v2 | v3 |
 //! | --- | --- | --- |

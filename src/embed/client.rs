@@ -13,7 +13,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Reads, writes and watches keys, and manages the members of a cluster.
+/// Reads, writes and watches keys through the v2 API, and manages the members of a cluster.
+///
+/// **Prefer the v3 API for keys in a new program.** [`Client::v3`] returns its client, which has
+/// transactions, leases and fair locks.
 ///
 /// [`Server::client`] returns a client of an embedded member, and [`Client::new`] one that uses HTTP.
 /// Both have the same methods, so a program can be tested with an embedded member and then use a

@@ -16,6 +16,12 @@ const NO_QUORUM_AFTER_CHANGE: &str = "etcdserver: re-configuration failed due to
 ///
 /// After [`Error::MaybeApplied`], a write may or may not take effect. After every other error, it has
 /// changed nothing, unless it is a write that the [client retries](crate::Client#when-members-fail-or-change).
+///
+/// # Retries
+///
+/// Retry a request while [`Error::is_transient`] is true and
+/// [`Client::is_stopped`](crate::Client::is_stopped) is false. Both checks are needed: requests to
+/// an embedded member that has stopped fail with a transient error, but never succeed again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -41,8 +47,8 @@ pub enum Error {
     /// retry the write.
     #[error("the write may have been applied: {0}")]
     MaybeApplied(String),
-    /// No member could serve the request: the connections failed, or the member is stopping or
-    /// overloaded.
+    /// No member could serve the request: the connections failed, or the member is overloaded, is
+    /// stopping, or has stopped.
     #[error("not available: {0}")]
     Unavailable(String),
     /// The watch has missed events, because the cluster no longer has them. Read the keys again, and

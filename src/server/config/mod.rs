@@ -48,6 +48,28 @@ use std::time::Duration;
 /// let mut config = quorate::Config::new("n1", "/var/lib/app").peer_url(("10.0.0.1", 7001));
 /// config.election_timeout = Duration::from_secs(5);
 /// ```
+///
+/// # Settings by topic
+///
+/// Call the methods first, and then assign fields, because one method may set several fields.
+///
+/// | topic | methods | fields |
+/// | --- | --- | --- |
+/// | identity and storage | [`new`](Self::new()) | `name`, `data_dir`, `wal_dir` |
+/// | client addresses | [`client_url`](Self::client_url()), [`without_client_port`](Self::without_client_port()) | `listen_client_urls`, `advertise_client_urls`, `client_listen_fallback`, `listen_metrics_urls` |
+/// | peer addresses | [`peer_url`](Self::peer_url()) | `listen_peer_urls`, `initial_advertise_peer_urls`, `peer_listen_fallback` |
+/// | bootstrap | [`initial_cluster`](Self::initial_cluster()), [`discovery`](Self::discovery()), [`join`](Self::join()) | `initial_cluster`, `initial_cluster_state`, `initial_cluster_token`, `discovery`, `discovery_srv`, `discovery_srv_name`, `standby`, `peers` |
+/// | self-healing | [`keep_voters`](Self::keep_voters()) | `self_healing`, `cluster_active_size`, `cluster_max_members`, `cluster_vote_delay`, `cluster_remove_delay`, `cluster_sync_interval`, `zone`, `may_vote` |
+/// | peer security | [`cluster_secret`](Self::cluster_secret()) | `cluster_secret`, `peer_tls`, `peer_client_cert_auth`, `peer_allowed`, `peer_skip_client_san_verification`, `peer_auto_tls` |
+/// | client security | | `client_tls`, `client_cert_auth`, `client_allowed`, `auto_tls`, `auth_guest`, `auth_token_ttl`, `cors`, `host_whitelist` |
+/// | TLS on both ports | | `tls_protocol`, `self_signed_cert_validity` |
+/// | Raft | | `heartbeat_interval`, `election_timeout`, `leader_handover`, `strict_reconfig_check` |
+/// | memory | [`memory_bytes`](Self::memory_bytes()) | `memory_bytes`, `quota_backend_bytes`, `history_events`, `history_bytes`, `v3_history_bytes` |
+/// | disk | | `disk_reserve_bytes`, `snapshot_count`, `log_bytes_min`, `log_bytes_max` |
+/// | client limits | | `max_request_bytes`, `max_connections_per_address`, `max_streams`, `max_txn_ops`, `grpc_keepalive_interval`, `grpc_keepalive_timeout` |
+/// | APIs | | `enable_v2`, `enable_grpc_gateway`, `report_v3`, `strict_reads`, `watch_progress_interval`, `web_editing` |
+/// | recovery | [`restore`](Self::restore()) | `restore`, `force_new_cluster`, `small_revisions`, `accept_state_at` |
+/// | validation | [`validate`](Self::validate()), [`warnings`](Self::warnings()) | `strict_config` |
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
