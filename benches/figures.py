@@ -27,17 +27,15 @@ STYLE = """<style>
   .paper { fill: var(--paper); }
   .etcd { fill: var(--etcd); }
   .quorate { fill: var(--quorate); }
-  .range { opacity: 0.35; }
 </style>"""
 
 
 @dataclasses.dataclass(frozen=True)
 class Figure:
-    """A measured value, which lies between `low` and `high`, with its text in the README."""
+    """A measured value, with its text in the README."""
 
     text: str
-    low: float
-    high: float
+    value: float
 
 
 @dataclasses.dataclass(frozen=True)
@@ -78,7 +76,7 @@ def figure(cell: str) -> Figure:
     if text.endswith(" ms"):
         value /= 1000
         text = f"{value:.2f} s"
-    return Figure(text, value, value)
+    return Figure(text, value)
 
 
 def compared(report: str, *first_cells: str) -> tuple[Figure, Figure]:
@@ -87,12 +85,12 @@ def compared(report: str, *first_cells: str) -> tuple[Figure, Figure]:
     return figure(etcd), figure(quorate)
 
 
-def limit_of_services(server: str) -> Figure:
-    """The limit lies between the smallest fleet that lost a service, and the next smaller one."""
-    runs = [(number(services), number(lost)) for services, lost, *_ in find_rows("heartbeats.md", "`heartbeats`", server)]
-    high = min(services for services, lost in runs if lost)
-    low = max(services for services, _ in runs if services < high)
-    return Figure(f"{low:,.0f} to {high:,.0f}", low, high)
+def cpu_time_per_renewal(server: str) -> Figure:
+    """That of the largest fleet that has lost no service in any run."""
+    rows = find_rows("heartbeats.md", "`heartbeats`", server)
+    first_loss = min(number(services) for services, lost, *_ in rows if number(lost))
+    _, cpu_time = max((number(services), cpu_time) for services, _, _, cpu_time, *_ in rows if number(services) < first_loss)
+    return figure(cpu_time)
 
 
 def capacity_for_heartbeats(server: str) -> Figure:
@@ -103,7 +101,7 @@ def capacity_for_heartbeats(server: str) -> Figure:
 def read_reports() -> dict[str, list[Row]]:
     """The rows below each heading, in the order of the README."""
     heartbeats = capacity_for_heartbeats("etcd 3.4"), capacity_for_heartbeats("Quorate")
-    services = limit_of_services("etcd 3.7"), limit_of_services("Quorate")
+    renewals = cpu_time_per_renewal("etcd 3.7"), cpu_time_per_renewal("Quorate")
     keep_alives = compared("network.md", "`cloud`: 2 ms, fsync 5 ms, 64 callers", "keep-alives per second there")
     catch_up = "a member catches up with 1 GiB, beside 8 MiB/s of writes"
     return {
@@ -114,10 +112,10 @@ def read_reports() -> dict[str, list[Row]]:
             Row("reads per second", "embedded, 63 tasks", *compared("embedded.md", "linearizable read", "63")),
             Row("writes per second", "v3 on one machine, 64 clients", *compared("v3-api.md", "Put, 64 clients")),
             Row("reads per second", "v3 on one machine, 64 clients", *compared("v3-api.md", "Range, 64 clients")),
-            Row("services with leases of 10 s", "the limit is in the faint part", *services),
             Row("keep-alives per second", "2 ms apart, fsync of 5 ms, 64 callers", *keep_alives),
         ],
         "Shorter is better": [
+            Row("CPU time per renewal", "services with leases of 10 s", *renewals),
             Row("time without a write", "the leader is killed", *compared("failures.md", "`kill -9` of the leader: time without a write")),
             Row("time without a write", "the leader freezes", *compared("failures.md", "SIGSTOP of the leader: time without a write")),
             Row("time to catch up", "a member lacks 1 GiB", *compared("failures.md", catch_up)),
@@ -130,15 +128,13 @@ def text(x: float, y: int, content: str, style: str = "label") -> str:
 
 
 def draw_row(row: Row, top: int) -> list[str]:
-    scale = BAR_MAX / max(row.etcd.high, row.quorate.high)
+    scale = BAR_MAX / max(row.etcd.value, row.quorate.value)
     shapes = [text(MARGIN, top + 13, row.title), text(MARGIN, top + 31, row.note, "note")]
-    for name, style, value, y in (("etcd", "etcd", row.etcd, top), ("Quorate", "quorate", row.quorate, top + BAR_HEIGHT + 2)):
+    for name, style, shown, y in (("etcd", "etcd", row.etcd, top), ("Quorate", "quorate", row.quorate, top + BAR_HEIGHT + 2)):
         bar = f'x="{BAR_LEFT}" y="{y}" height="{BAR_HEIGHT}"'
         shapes.append(text(BAR_LEFT - 62, y + 13, name, "note"))
-        if value.high > value.low:
-            shapes.append(f'<rect class="{style} range" {bar} width="{value.high * scale:.1f}"/>')
-        shapes.append(f'<rect class="{style}" {bar} width="{value.low * scale:.1f}"/>')
-        shapes.append(text(BAR_LEFT + value.high * scale + 8, y + 13, value.text))
+        shapes.append(f'<rect class="{style}" {bar} width="{shown.value * scale:.1f}"/>')
+        shapes.append(text(BAR_LEFT + shown.value * scale + 8, y + 13, shown.text))
     return shapes
 
 
