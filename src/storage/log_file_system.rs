@@ -6,6 +6,9 @@
 //! a write. After a failed fsync, all writes, renames and deletions fail: a file that the engine
 //! wants to delete may be the only copy of data that did not reach the disk.
 //!
+//! The files are those of the standard library. The engine would open its own without `O_CLOEXEC`, so the children of
+//! an embedding program would inherit the log.
+//!
 //! When recovery truncates a file, the removed bytes are kept in a `.cut` file until it is certain
 //! that they contained no acknowledged data.
 //!
@@ -16,15 +19,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
+use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
 use super::error::is_out_of_space;
 use super::files;
-
-type EngineFile = <DefaultFileSystem as FileSystem>::Handle;
 
 /// Suffix of a file with the bytes that recovery removed from the end of another file.
 pub(crate) const CUT_SUFFIX: &str = ".cut";
@@ -82,17 +84,7 @@ impl Health {
     }
 }
 
-/// Restores the system error, which the engine replaces by the name of the failed call.
-fn system_error(error: io::Error) -> io::Error {
-    if error.raw_os_error().is_some() {
-        return error;
-    }
-    // There was no other system call since, so `errno` still belongs to this error.
-    let system = io::Error::last_os_error();
-    if system.kind() == error.kind() { system } else { error }
-}
-
-/// Wraps the default file system of raft-engine.
+/// Opens the files of raft-engine.
 #[derive(Debug, Default)]
 pub(crate) struct LogFileSystem {
     health: Arc<Health>,
@@ -103,8 +95,9 @@ impl LogFileSystem {
         LogFileSystem { health }
     }
 
-    fn wrap(&self, path: &Path, inner: EngineFile) -> LogFile {
-        LogFile { inner: Arc::new(inner), path: path.to_path_buf(), health: Arc::clone(&self.health) }
+    fn open_with(&self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<LogFile> {
+        let inner = options.read(true).mode(0o644).open(path)?;
+        Ok(LogFile { inner, path: path.to_path_buf(), health: Arc::clone(&self.health) })
     }
 }
 
@@ -115,48 +108,68 @@ impl FileSystem for LogFileSystem {
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
         self.health.check()?;
-        Ok(self.wrap(path.as_ref(), DefaultFileSystem.create(path.as_ref())?))
+        self.open_with(path.as_ref(), File::options().write(true).create(true).truncate(false))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
-        Ok(self.wrap(path.as_ref(), DefaultFileSystem.open(path.as_ref(), permission)?))
+        self.open_with(path.as_ref(), File::options().write(permission == Permission::ReadWrite))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
         self.health.check()?;
-        DefaultFileSystem.delete(path)
+        fs::remove_file(path)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
         self.health.check()?;
-        DefaultFileSystem.rename(from, to)
+        fs::rename(from, to)
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<Self::Reader> {
         *self.health.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.path.clone());
-        Ok(LogFileReader(DefaultFileSystem.new_reader(Arc::clone(&file.inner))?))
+        Ok(LogFileReader { file, position: 0 })
     }
 
     fn new_writer(&self, file: Arc<LogFile>) -> io::Result<LogFileWriter> {
-        let inner = DefaultFileSystem.new_writer(Arc::clone(&file.inner))?;
-        Ok(LogFileWriter {
-            inner,
-            health: Arc::clone(&file.health),
-            position: 0,
-            written_end: 0,
-            allocated: 0,
-        })
+        Ok(LogFileWriter { file, position: 0, written_end: 0, allocated: 0 })
     }
 }
 
 /// A file of the log.
 pub(crate) struct LogFile {
-    inner: Arc<EngineFile>,
+    inner: File,
     path: PathBuf,
     health: Arc<Health>,
 }
 
 impl LogFile {
+    /// Readers and writers share the descriptor, so each has a position of its own.
+    fn resolve(&self, position: u64, target: SeekFrom) -> io::Result<u64> {
+        let resolved = match target {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::Current(distance) => position.checked_add_signed(distance),
+            SeekFrom::End(distance) => self.inner.metadata()?.len().checked_add_signed(distance),
+        };
+        resolved.ok_or_else(|| io::ErrorKind::InvalidInput.into())
+    }
+
+    /// Reserves space, if the file system can.
+    fn allocate(&self, offset: usize, size: usize) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        match rustix::fs::fallocate(
+            &self.inner,
+            rustix::fs::FallocateFlags::empty(),
+            offset as u64,
+            size as u64,
+        ) {
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        #[cfg(not(target_os = "linux"))]
+        let _ = (self, offset, size);
+        Ok(())
+    }
+
     /// Copies the bytes after `offset` to the `.cut` file, unless all of them are zero.
     fn keep_removed_tail(&self, offset: usize) -> io::Result<()> {
         let mut file = File::open(&self.path)?;
@@ -181,19 +194,21 @@ impl Handle for LogFile {
     fn truncate(&self, offset: usize) -> io::Result<()> {
         self.health.check()?;
         self.keep_removed_tail(offset)?;
-        Handle::truncate(&*self.inner, offset)
+        self.inner.set_len(offset as u64)
     }
 
     fn file_size(&self) -> io::Result<usize> {
-        self.inner.file_size()
+        Ok(self.inner.metadata()?.len() as usize)
     }
 
     fn sync(&self) -> io::Result<()> {
         #[cfg(test)]
-        let synced =
-            self.health.inject(|faults| &faults.sync, io::ErrorKind::Other).and_then(|()| self.inner.sync());
+        let synced = self
+            .health
+            .inject(|faults| &faults.sync, io::ErrorKind::Other)
+            .and_then(|()| self.inner.sync_data());
         #[cfg(not(test))]
-        let synced = self.inner.sync().map_err(system_error);
+        let synced = self.inner.sync_data();
         if let Err(e) = synced {
             tracing::error!(path = %self.path.display(), "flushing the log failed: {e}");
             let _ = self.health.failed.set((self.path.clone(), e.to_string()));
@@ -204,17 +219,32 @@ impl Handle for LogFile {
 }
 
 /// Reads a file of the log.
-pub(crate) struct LogFileReader(<DefaultFileSystem as FileSystem>::Reader);
+pub(crate) struct LogFileReader {
+    file: Arc<LogFile>,
+    position: u64,
+}
 
 impl Read for LogFileReader {
+    /// Fills the buffer, unless the file ends. The engine takes a short read for that end.
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.0.read(bytes).map_err(system_error)
+        let mut filled = 0;
+        while filled < bytes.len() {
+            match self.file.inner.read_at(&mut bytes[filled..], self.position + filled as u64) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.position += filled as u64;
+        Ok(filled)
     }
 }
 
 impl Seek for LogFileReader {
-    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.0.seek(position)
+    fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
+        self.position = self.file.resolve(self.position, target)?;
+        Ok(self.position)
     }
 }
 
@@ -228,8 +258,7 @@ static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Appends to a file of the log.
 pub(crate) struct LogFileWriter {
-    inner: <DefaultFileSystem as FileSystem>::Writer,
-    health: Arc<Health>,
+    file: Arc<LogFile>,
     position: usize,
     /// End of the written part of the file, which contains data or zeros.
     written_end: usize,
@@ -246,9 +275,8 @@ impl LogFileWriter {
         }
         let until = from.saturating_add(ZEROS_AHEAD).min(self.allocated);
         self.written_end = until.max(from);
-        let mut pieces = (from..until).step_by(ZEROS.len()).map(|at| &ZEROS[..ZEROS.len().min(until - at)]);
-        let start = self.inner.seek(SeekFrom::Start(from as u64));
-        let filled = start.and_then(|_| pieces.try_for_each(|zeros| self.inner.write_all(zeros)));
+        let fill = |at: usize| self.file.inner.write_all_at(&ZEROS[..ZEROS.len().min(until - at)], at as u64);
+        let filled = (from..until).step_by(ZEROS.len()).try_for_each(fill);
         // An error is harmless, because the zeros only make later fsyncs faster.
         if let Err(error) = filled {
             tracing::debug!(%error, "cannot fill the log with zeros");
@@ -258,24 +286,23 @@ impl LogFileWriter {
 
 impl Write for LogFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.health.check()?;
+        self.file.health.check()?;
         #[cfg(test)]
-        self.health.inject(|faults| &faults.no_space, io::ErrorKind::StorageFull)?;
+        self.file.health.inject(|faults| &faults.no_space, io::ErrorKind::StorageFull)?;
         self.fill_ahead(bytes.len());
-        self.inner.seek(SeekFrom::Start(self.position as u64))?;
-        let written = self.inner.write(bytes).map_err(system_error)?;
-        self.position += written;
-        Ok(written)
+        self.file.inner.write_all_at(bytes, self.position as u64)?;
+        self.position += bytes.len();
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
+        Ok(())
     }
 }
 
 impl Seek for LogFileWriter {
     fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        let position = self.inner.seek(position)?;
+        let position = self.file.resolve(self.position as u64, position)?;
         self.position = position as usize;
         Ok(position)
     }
@@ -283,15 +310,15 @@ impl Seek for LogFileWriter {
 
 impl WriteExt for LogFileWriter {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
-        self.health.check()?;
-        self.inner.truncate(offset)?;
+        self.file.health.check()?;
+        self.file.inner.set_len(offset as u64)?;
         (self.position, self.written_end, self.allocated) = (offset, offset, offset);
         Ok(())
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        self.health.check()?;
-        self.inner.allocate(offset, size)?;
+        self.file.health.check()?;
+        self.file.allocate(offset, size)?;
         self.written_end = self.written_end.max(offset);
         self.allocated = offset + size;
         Ok(())
