@@ -81,9 +81,9 @@ impl Logins {
             let user = if let (Some(jwt), Some(text)) = (&self.jwt, &token.signed) {
                 // The cluster forgets its own tokens when the password changes. For those of others, any
                 // change of the users may have been that one.
-                let claims = jwt
-                    .verify(text)
-                    .filter(|claims| issued.is_some() || claims.is_current(summary.auth.etcd_revision()))?;
+                let claims = jwt.verify(text).filter(|claims| {
+                    issued.is_some() || claims.revision >= summary.auth.etcd_revision() as f64
+                })?;
                 Arc::from(claims.username)
             } else {
                 let (user, deadline) = issued?;

@@ -46,14 +46,7 @@ impl fmt::Debug for Jwt {
 pub(super) struct Claims {
     pub(super) username: String,
     /// The revision of the users, as `AuthStatus` reports it.
-    revision: f64,
-}
-
-impl Claims {
-    /// Whether the users and roles have not changed since the token was created.
-    pub(super) fn is_current(&self, auth_revision: u64) -> bool {
-        self.revision >= auth_revision as f64
-    }
+    pub(super) revision: f64,
 }
 
 impl Jwt {
