@@ -126,16 +126,16 @@ impl Client {
         })
     }
 
-    /// Like [`Self::call_kv`], but tries [`InProcess::try_local_read`] first.
+    /// Like [`Self::call_kv`], but tries [`InProcess::try_short_read`] first.
     pub(super) async fn call_range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        if let Transport::Member(embedded) = &self.0
-            && let Some(response) = embedded.services.try_local_read(&request)
-        {
-            // Otherwise, a loop of local reads would never let other tasks of its thread run.
-            tokio::task::coop::consume_budget().await;
-            return Ok(response);
+        if let Transport::Member(embedded) = &self.0 {
+            embedded.member.serving()?;
+            let read = embedded.services.try_short_read(&request).await;
+            if let Some(response) = read.map_err(|status| call::error(&status, false))? {
+                return Ok(response);
+            }
         }
-        // Boxed, so that the future of a local read is small.
+        // Boxed, so that the future of a short read is small.
         Box::pin(self.call_kv(Kind::Repeatable, request)).await
     }
 

@@ -4,7 +4,7 @@
 //! microseconds, and need no share of threads, memory or the core. These can run in the future of the
 //! program. All others need a task, or a future that nobody polls could keep its share for ever.
 //!
-//! Only a local read of one key skips its service, which would cost several times as much as the lookup.
+//! Only a read of one key skips its service, which would cost several times as much as the lookup.
 
 use super::admission;
 use super::call::Call;
@@ -71,20 +71,29 @@ impl InProcess {
         self.app.is_announced() && request.is_light(&self.app.config)
     }
 
-    /// Answers a local read of one key. Returns `None` for other requests, and if the service may have to wait,
-    /// refuse, count or log the read.
-    pub(crate) fn try_local_read(&self, request: &pb::RangeRequest) -> Option<pb::RangeResponse> {
-        if !is_plain_local(request)
+    /// Answers a read of one key, on the path that the v2 API of the program takes. Returns `None` for other requests,
+    /// and if the service may have to refuse, count or log the read.
+    pub(crate) async fn try_short_read(
+        &self,
+        request: &pb::RangeRequest,
+    ) -> Result<Option<pb::RangeResponse>> {
+        let (member, is_linearizable) = (&self.app.member, !request.serializable);
+        // A limit must refuse the read before it costs a round, and a round may be slow.
+        let is_observed = || {
+            self.app.config.slow_call.is_some()
+                || member.summary_with_rates().is_some_and(|it| is_limited(&it))
+        };
+        if !is_plain(request)
             || !self.is_light(request)
+            || (is_linearizable && is_observed())
             || tracing::enabled!(target: "access", tracing::Level::DEBUG)
         {
-            return None;
+            return Ok(None);
         }
-        let view = self.app.member.try_read()?;
+        let view = member.read_for_program(is_linearizable).await?;
         // The revision is 0 while v3 is off, which includes a migration.
-        let (revision, Summary { auth, limits, .. }) = (view.store.revision(), &*view.summary);
-        let is_unlimited = !auth.enabled || (auth.is_root(Some(USER)) && !limits.users.contains_key(USER));
-        (revision > 0 && is_unlimited).then(|| {
+        let revision = view.store.revision();
+        Ok((revision > 0 && !is_limited(&view.summary)).then(|| {
             let pair = view.store.pair(&request.key).map(|node| render::listed_pair(node, request.keys_only));
             pb::RangeResponse {
                 header: Some(pb::ResponseHeader { revision, ..Default::default() }),
@@ -92,7 +101,7 @@ impl InProcess {
                 kvs: Vec::from_iter(pair),
                 more: false,
             }
-        })
+        }))
     }
 
     /// Serves a request for keys. Unless it [is light](Self::is_light), this must run in a task.
@@ -175,13 +184,18 @@ fn is_light(txn: Txn) -> bool {
     txn.is_cheap() && !admission::needs_turn(&Command::Txn(txn))
 }
 
-/// Whether a read is local, and has no option that could leave out its first key.
-fn is_plain_local(request: &pb::RangeRequest) -> bool {
+/// Whether the program lacks a right, or has a rate.
+fn is_limited(Summary { auth, limits, .. }: &Summary) -> bool {
+    auth.enabled && (!auth.is_root(Some(USER)) || limits.users.contains_key(USER))
+}
+
+/// Whether a read has no option that could leave out its first key.
+fn is_plain(request: &pb::RangeRequest) -> bool {
     let filters = [
         request.min_mod_revision,
         request.max_mod_revision,
         request.min_create_revision,
         request.max_create_revision,
     ];
-    request.serializable && !request.key.is_empty() && !request.count_only && filters == [0; 4]
+    !request.key.is_empty() && !request.count_only && filters == [0; 4]
 }

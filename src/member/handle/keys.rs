@@ -92,7 +92,11 @@ impl Handle {
             let barrier = running.requests.join_barrier()?;
             running.alarms.stall.limit(barrier.wait()).await?.clone()?;
         }
-        running.alarms.stall.limit(running.published.view_when_polled()).await?
+        match running.published.try_view() {
+            Some(view) => Ok(view),
+            // Boxed, so that the future of each read is small.
+            None => Box::pin(running.alarms.stall.limit(running.published.view_when_polled())).await?,
+        }
     }
 
     /// Like [`Self::read`], for a client that reads `key`. The member may log the key if this is slow.

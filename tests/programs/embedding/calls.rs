@@ -1,11 +1,11 @@
 //! Requests to an embedded member that run in the future of the program.
 
-use super::{config, start};
+use super::{config, start, with_default_timeout};
 use crate::support::cluster::configs;
-use crate::support::wait::wait_for;
+use crate::support::wait::{eventually, wait_for};
 use futures_util::FutureExt as _;
 use quorate::Error;
-use quorate::v3::{Compare, Keys};
+use quorate::v3::{Compare, Keys, OpResult};
 
 #[tokio::test]
 async fn forgotten_requests_block_no_others() -> Result<(), Error> {
@@ -61,7 +61,7 @@ async fn a_loop_of_local_reads_lets_other_tasks_run() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn a_local_read_returns_the_same_as_the_service() -> Result<(), Error> {
+async fn a_short_read_returns_the_same_as_the_service() -> Result<(), Error> {
     let dir = tempfile::tempdir().unwrap();
     let server = start(config(dir.path())).await;
     let v3 = server.client().v3();
@@ -75,6 +75,10 @@ async fn a_local_read_returns_the_same_as_the_service() -> Result<(), Error> {
         for read in
             [range(), range().keys_only(), range().count_only(), range().limit(1), range().at_revision(first)]
         {
+            let served = v3.txn().then(read.clone()).await.map(|mut txn| txn.results.remove(0));
+            for short in [read.clone().allow_stale(), read.clone()] {
+                assert_eq!(short.await.map(OpResult::Range).ok(), served.clone().ok(), "{read:?}");
+            }
             assert_eq!(read.clone().allow_stale().await, read.clone().await, "{read:?}");
         }
     }
@@ -106,4 +110,42 @@ async fn concurrent_reads_see_the_writes_of_another_member() -> Result<(), Error
         30
     );
     Ok(())
+}
+
+/// It cannot know whether the others have stopped, or have elected a leader and changed the key.
+#[tokio::test]
+async fn a_leader_without_its_followers_answers_only_stale_reads() -> Result<(), Error> {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = configs(dir.path(), 3).into_iter().map(with_default_timeout);
+    let mut servers = futures_util::future::join_all(configs.map(start)).await;
+    eventually("a write", async || servers[0].client().set("/k", "old").await).await;
+    let leads = |server: &quorate::Server| server.handle().status().leader == server.handle().status().id;
+    let at = eventually("a leader", async || servers.iter().position(leads)).await;
+    let (leader, followers) = (servers.remove(at), servers);
+    let client = leader.client();
+    eventually("a read", async || client.get("/k").await).await;
+    for follower in futures_util::future::join_all(followers.into_iter().map(quorate::Server::shutdown)).await
+    {
+        follower.unwrap();
+    }
+    let v3 = client.v3();
+    let (by_v2, by_v3) = tokio::join!(client.get("/k").into_future(), v3.get("/k"));
+    assert!(by_v2.is_err() && by_v3.is_err(), "{by_v2:?} {by_v3:?}");
+    assert_eq!(v3.range("/k").allow_stale().await?.count, 1);
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_child_of_the_program_inherits_no_file_of_the_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    server.client().set("/k", "v").await.unwrap();
+    let listed = std::process::Command::new("ls").args(["-l", "/proc/self/fd"]).output().unwrap();
+    let listed = String::from_utf8(listed.stdout).unwrap();
+    let is_ours = |line: &&str| {
+        line.contains(dir.path().to_str().unwrap()) || line.contains("socket:") || line.contains("[event")
+    };
+    assert!(listed.contains("pipe:"), "{listed}");
+    assert_eq!(listed.lines().find(is_ours), None);
 }
