@@ -1,8 +1,47 @@
 """Hosts with addresses of their own. A check that uses them needs `BRIDGE`, or the mode "fleet"."""
 
+import contextlib
+import fcntl
+import os
+import queue
+import random
+import struct
 import subprocess
+import threading
+import time
 
 from checking import expect
+
+# From linux/if_tun.h.
+TUNSETIFF, IFF_TAP, IFF_NO_PI = 0x400454CA, 0x0002, 0x1000
+
+
+def open_tap(name):
+    """Creates an interface whose frames this process reads and writes."""
+    tap = os.open("/dev/net/tun", os.O_RDWR)
+    fcntl.ioctl(tap, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TAP | IFF_NO_PI))
+    return tap
+
+
+def delay_frames(source, sink, seconds, loss):
+    """Passes each frame from one interface to another after this time, unless it is lost. Not every kernel has `netem`."""
+    frames = queue.SimpleQueue()
+
+    def receive():
+        with contextlib.suppress(OSError):
+            while frame := os.read(source, 1 << 16):
+                if random.random() >= loss:
+                    frames.put((time.monotonic() + seconds, frame))
+
+    def send():
+        with contextlib.suppress(OSError):
+            while True:
+                due, frame = frames.get()
+                time.sleep(max(0, due - time.monotonic()))
+                os.write(sink, frame)
+
+    for task in (receive, send):
+        threading.Thread(target=task, daemon=True).start()
 
 
 class Hosts:
@@ -13,6 +52,7 @@ class Hosts:
     def __init__(self, ctx, count=0):
         self.tag = f"q{ctx.dir.name[-5:]}".lower().replace("_", "0")
         self.ctx, self.bridge, self.names, self.links = ctx, f"{self.tag}br", [], []
+        self.distant_links = []
         ctx.cleanups.append(self.remove)
         self.ip("link", "add", self.bridge, "type", "bridge")
         # Without an address of its own, a bridge takes that of a link, and may change it when a host is added.
@@ -51,6 +91,17 @@ class Hosts:
     def unplug(self, number):
         self.ip("link", "set", self.links[number - 1], "down")
 
+    def move_away(self, number, round_trip, loss=0):
+        """Delays all packets of a host, also those of TCP's handshake, and drops the share `loss` of them in each direction."""
+        bridge, near, far = (f"{self.tag}{kind}{number}" for kind in "bnf")
+        taps = open_tap(near), open_tap(far)
+        self.distant_links += [bridge, near, far]
+        self.ip("link", "add", bridge, "up", "type", "bridge")
+        for link, master in ((near, self.bridge), (far, bridge), (self.links[number - 1], bridge)):
+            self.ip("link", "set", link, "master", master, "up")
+        for ends in (taps, taps[::-1]):
+            delay_frames(*ends, round_trip / 2, loss)
+
     def drop(self, number, table, condition="", hooks=("input",)):
         """Lets a host drop the packets that meet a condition of nftables, until `accept` deletes this table."""
         chains = "; ".join(f"chain {hook} {{ type filter hook {hook} priority 0; {condition} drop; }}" for hook in hooks)
@@ -75,5 +126,5 @@ class Hosts:
         for name in self.names:
             subprocess.run(["ip", "netns", "del", name], capture_output=True, check=False)
         # The kernel deletes the links of a namespace later, so this deletes them now.
-        for link in (*self.links, self.bridge):
+        for link in (*self.links, *self.distant_links, self.bridge):
             subprocess.run(["ip", "link", "del", link], capture_output=True, check=False)
