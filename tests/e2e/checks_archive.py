@@ -1,6 +1,7 @@
 """`quorate archive`, and what `quorate check` and `quorate restore --until` make of its directory."""
 
 import contextlib
+import glob
 import gzip
 import itertools
 import json
@@ -378,3 +379,33 @@ def rollback(ctx):
         expect_equal(archiver.process.wait_for_exit(PATIENCE), 1, "the exit code of the archiver")
         expect("lost archived entries" in archiver.process.output().splitlines()[-1], archiver.process.output())
     expect_equal(restored_keys(ctx, archiver.dir, "latest")[1]["/key"]["value"], "precious", "the latest point")
+
+
+@check("archive-remembers-its-retention")
+def remembered_retention(ctx):
+    """Only the first start has `--keep`. The clocks of the member and the archiver jump between the starts."""
+    (member,) = ctx.static_cluster(1, start=False)
+    [library] = glob.glob("/usr/lib/*/faketime/libfaketime.so.1")
+
+    def run_on_day(day, *options):
+        """Returns the oldest revision of the archive afterwards, and the lines about deletions."""
+        member.env = {"LD_PRELOAD": library, "FAKETIME": f"+{day}d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+        ctx.wait_healthy([member.start()])
+        client = Client(member)
+        client.put("/day", str(day))
+        archiver = Archiver(ctx, [member], *options, env=member.env)
+        eventually(lambda: "saved a base" in archiver.process.output(), PATIENCE, f"a base on day {day}")
+        # The archiver deletes before it asks for further entries.
+        revision = client.put("/day", "over")
+        eventually(lambda: any(last >= revision for _, (_, last) in archiver.runs()), PATIENCE, "the archive has the last put", 0.3)
+        archiver.process.stop()
+        member.stop()
+        return archiver.runs()[0][0][1], re.findall(r"deleting the points before .*", archiver.process.output())
+
+    first, _ = run_on_day(0, "--keep", "30d")
+    for day in (10, 20):
+        expect_equal(run_on_day(day), (first, []), f"the oldest revision and the deletions on day {day}")
+    oldest, deletions = run_on_day(45)
+    expect(oldest > first and len(deletions) == 1, f"on day 45, the oldest revision is {oldest} after {deletions}")
+    expect(deletions[0].endswith(f"(revision {oldest}), because the retention is 30d"), f"the log says {deletions}")
+    expect_equal(restored_keys(ctx, ctx.dir / "archive", oldest)[1]["/day"]["value"], "10", "the oldest point")

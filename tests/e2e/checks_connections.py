@@ -1,6 +1,9 @@
 """All connections of a command use its settings, and the command reports only what a member has said."""
 
-from checking import check, eventually, expect, expect_equal
+import re
+import time
+
+from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import free_port
 from programs import start
 
@@ -79,3 +82,31 @@ def keep_alive_outlasts_an_outage(ctx):
     ctx.run(*ctl, "lease", "revoke", lease)
     expect_equal(keeper.wait_for_exit(PATIENCE), 0, "the exit code")
     expect("expired or revoked" in keeper.output(), f"the command says {keeper.output()!r}")
+
+
+def expect_timeouts(ctx, lines):
+    """Each command has a timeout of 300 ms, and a frozen member. The defaults for a whole command are 5 s or more."""
+    frozen, healthy = (ctx.member(name, *ctx.urls()).start() for name in ("frozen", "healthy"))
+    ctx.wait_healthy([frozen, healthy])
+    frozen.pause()
+
+    def expect_timeout(line):
+        began = time.monotonic()
+        arguments = line.format(frozen=frozen.url, healthy=healthy.url, dir=ctx.dir).split()
+        done = ctx.run(ctx.programs["quorate"], *arguments, timeout=PATIENCE)
+        took, output = time.monotonic() - began, done.stdout + done.stderr
+        expect(done.returncode != 0 and re.search("deadline exceeded|timeout|no answer", output), f"{line}: {done}")
+        expect_unless_busy(took < 4, f"{line} has taken {took:.1f} s")
+
+    for line in lines:
+        retry(lambda _, line=line: expect_timeout(line))
+
+
+@check("connections-use-the-timeouts")
+def use_the_timeouts(ctx):
+    """These commands have further clients, or calls that may otherwise take any time."""
+    ctl = ("upgrade status", "defrag", "snapshot save {dir}/keys.db", "lease keep-alive 1", "lock /lock", "make-mirror {healthy}")
+    lines = [f"ctl --command-timeout 300ms --endpoints {{frozen}} {command}" for command in ctl]
+    lines += [f"v2 --total-timeout 300ms --timeout 20s --endpoints {{frozen}} {command}" for command in ("cluster-health", "top")]
+    lines += ["ctl --command-timeout 300ms --endpoints {healthy} make-mirror {frozen}", "status --timeout 300ms --endpoints {frozen}"]
+    expect_timeouts(ctx, lines)

@@ -6,9 +6,12 @@ import re
 import shutil
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
-from checking import check, eventually, expect, expect_equal
+from checking import FLEET, check, eventually, expect, expect_equal
 from cluster import free_port
+from hosts import Hosts
+from operating import quorate
 from programs import start
 
 PATIENCE = 60
@@ -192,6 +195,45 @@ def after_a_wipe(ctx):
         expect(watcher.wait_for_exit(PATIENCE) != 0, f"{watcher.name} has succeeded")
         expect("bootstrapped again" in watcher.output() and "10.9.9.9" not in watcher.output(), f"{watcher.name}: {watcher.output()!r}")
     expect_equal(ctl(ctx, other, "get", "--prefix", "/"), "", "the keys of the other site")
+
+
+def twin_clusters(ctx):
+    """Starts two clusters of two members with the same IDs, each on a host. Returns the first member of each.
+
+    The second member of both clusters announces the address that it has in the first one.
+    """
+    hosts, listed = Hosts(ctx, 2), "m1=http://127.0.0.1:7001,m2=http://127.0.0.1:7002"
+
+    def create(host, number):
+        peer, announced = f"http://127.0.0.1:700{number}", f"http://{hosts.address(host if number == 1 else 1)}:400{number}"
+        flags = ["--name", f"m{number}", "--initial-cluster", listed, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        flags += ["--listen-client-urls", "http://{client}", "--advertise-client-urls", announced]
+        return ctx.member(f"m{number}", *flags, host=hosts.address(host), prefix=hosts.prefix(host), ports=(4000 + number, 7000 + number))
+
+    members = [create(host, number).start() for host in (1, 2) for number in (1, 2)]
+    ctx.wait_healthy(members)
+    ids = {ctx.http("GET", f"{member.url}/v2/members").headers["X-Etcd-Cluster-Id"] for member in members}
+    expect_equal(len(ids), 1, "the number of cluster IDs")
+    return members[::2]
+
+
+@check("sites-commands-for-each-member", modes=FLEET)
+def commands_for_each_member(ctx):
+    """These commands ask each member at its announced address. One of these leads to the other site."""
+    other, own = twin_clusters(ctx)
+    foreign = f"http://{other.host}:4002"
+    expect(OTHER_CLUSTER not in quorate(ctx, "status", "--endpoints", other.url), "the status distrusts its own cluster")
+    quorate(ctx, "status", "--endpoints", own.url, says=["m2 was asked through another member", f"{foreign} {OTHER_CLUSTER}"])
+
+    def answering(command):
+        flags = ("--endpoints", own.url, "--cluster", "--command-timeout=3s")
+        output = quorate(ctx, "ctl", *command.split(), *flags, code=1, says=f"{foreign} {OTHER_CLUSTER}")
+        return re.findall(r"^(?:Finished defragmenting etcd member\[)?(http://[\d.:]+)(?:, |\]| is healthy)", output, re.MULTILINE)
+
+    commands = ("endpoint status", "endpoint health", "endpoint hashkv", "defrag")
+    with ThreadPoolExecutor() as threads:
+        for command, urls in zip(commands, threads.map(answering, commands), strict=True):
+            expect_equal(urls, [own.url], f"the members that answer {command}")
 
 
 class Balancer:

@@ -166,11 +166,11 @@ def start_restored(ctx, source, *options):
 class Archiver:
     """A running `quorate archive`."""
 
-    def __init__(self, ctx, members, *options, name="archive"):
+    def __init__(self, ctx, members, *options, name="archive", env=None):
         self.ctx, self.dir, self.address = ctx, ctx.dir / name, f"127.0.0.1:{free_port()}"
         self.url = f"http://{self.address}"
         command = [ctx.programs["quorate"], "archive", self.dir, *endpoints(members), "--listen-metrics", self.address, *options]
-        self.process = programs.start(ctx, name, *command)
+        self.process = programs.start(ctx, name, *command, env=env)
 
     def metric(self, name):
         return metric(self.url, f"quorate_archive_{name}")
