@@ -110,3 +110,9 @@ def use_the_timeouts(ctx):
     lines += [f"v2 --total-timeout 300ms --timeout 20s --endpoints {{frozen}} {command}" for command in ("cluster-health", "top")]
     lines += ["ctl --command-timeout 300ms --endpoints {healthy} make-mirror {frozen}", "status --timeout 300ms --endpoints {frozen}"]
     expect_timeouts(ctx, lines)
+
+
+@check("connections-of-a-backup-use-the-timeouts")
+def backup_uses_the_timeouts(ctx):
+    """A backup may take long, but the wait for its beginning has the limit that the user gives."""
+    expect_timeouts(ctx, ["v2 --total-timeout 300ms --timeout 300ms --endpoints {frozen} backup --backup-dir {dir}/backup"])

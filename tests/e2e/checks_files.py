@@ -215,6 +215,16 @@ def written_files(ctx):
             case()
 
 
+@check("files-descriptors-that-were-not-inherited")
+def foreign_descriptors(ctx):
+    """sudo closes all descriptors above 2. Their numbers then name the sockets that the command has opened for itself."""
+    member, _ = prepare(ctx)
+    for number in range(3, 12):
+        for command in (["backup", "--out"], ["ctl", "snapshot", "save"]):
+            done = ctx.run(ctx.programs["quorate"], *command, f"/dev/fd/{number}", *endpoints([member]), timeout=PATIENCE)
+            expect(done.returncode != 0, f"a success without a file: {done}")
+
+
 @check("files-that-commands-read")
 def read_files(ctx):
     member, revision = prepare(ctx)

@@ -236,6 +236,13 @@ def commands_for_each_member(ctx):
             expect_equal(urls, [own.url], f"the members that answer {command}")
 
 
+@check("sites-status-of-both-sites", modes=FLEET)
+def status_of_both_sites(ctx):
+    """The endpoints are members of two clusters with the same ID."""
+    endpoints = ",".join(site.url for site in twin_clusters(ctx))
+    quorate(ctx, "status", "--endpoints", endpoints, code=1, says="the endpoints belong to several clusters")
+
+
 class Balancer:
     """Passes the connections at a second address of a member's port to `target`."""
 
@@ -381,6 +388,29 @@ def mirror_after_a_recovery(ctx):
     expect_failure(mirror, KEPT_COPY)
 
 
+@check("sites-mirror-to-a-recovered-destination")
+def mirror_to_a_recovered_destination(ctx):
+    """The destination is recovered from an older copy of its directory, and so loses a write of the mirror."""
+    source, destination = single(ctx, "source"), single(ctx, "destination")
+    destination.stop()
+    older = shutil.copytree(destination.data, ctx.dir / "older")
+    ctx.wait_healthy([destination.start()])
+    launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {destination.url}")
+    # The mirror may repeat its last write, but not the one before.
+    for key in ("/app/lost", "/app/last"):
+        ctx.put(source, key, "kept")
+        wait_for_value(ctx, destination, key, "kept")
+
+    destination.stop()
+    shutil.rmtree(destination.data)
+    older.rename(destination.data)
+    destination.argv.append("--force-new-cluster")
+    ctx.wait_healthy([destination.start()])
+    ctx.put(source, "/app/new", "kept")
+    for key in ("/app/new", "/app/lost"):
+        wait_for_value(ctx, destination, key, "kept")
+
+
 def import_from_a_wiped_etcd(ctx, is_unobserved):
     etcd, new = ctx.etcd("etcd").start(), single(ctx, "new")
     ctx.wait_healthy([etcd])
@@ -424,3 +454,35 @@ def import_with_a_lower_index(ctx):
 def import_with_another_history(ctx):
     """The same while the new cluster is down, so that it never sees the lower index."""
     import_from_a_wiped_etcd(ctx, is_unobserved=True)
+
+
+@check("sites-import-notices-a-wipe-under-equal-heartbeats")
+def import_with_equal_heartbeats(ctx):
+    """A service always writes the same value, so both histories have the same event at the index of the copy."""
+    etcd, new = ctx.etcd("etcd").start(), single(ctx, "new")
+    ctx.wait_healthy([etcd])
+    for number in range(30):
+        ctx.put(etcd, f"/app/{number}", "kept")
+    ctx.put(etcd, "/heartbeat", "up")
+    quorate(ctx, "import", "--to", new.url, "--from", etcd.url)
+
+    def wait_for_index(index):
+        def has_index_or_has_stopped():
+            status = ctx.http("GET", f"{new.url}/v2/migration").json
+            return status["index"] >= index or status.get("sourceLost")
+
+        eventually(has_index_or_has_stopped, PATIENCE, f"the copy has index {index}, or has stopped")
+
+    wait_for_index(ctx.put(etcd, "/heartbeat", "up").index)
+    new.kill()
+    wipe(ctx, etcd)
+    indexes = [ctx.put(etcd, "/heartbeat", "up").index for _ in range(60)]
+    ctx.wait_healthy([new.start()])
+    wait_for_index(indexes[-1])
+
+    def cut_over():
+        done = ctx.run(ctx.programs["quorate"], "import", "--to", new.url, "--cut-over", "--observe", 0, timeout=PATIENCE)
+        return "written to the etcd directly" not in done.stderr and done
+
+    done = eventually(cut_over, PATIENCE, "the heartbeats are old")
+    expect(done.returncode == 1 and "--cut-over --force" in done.stderr, f"the cut-over: {done.stdout} {done.stderr}")
