@@ -4,7 +4,7 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
-use super::waiting_room::{ROOM_HEADER, ROOM_SUFFIX, Room};
+use super::waiting_room::{REQUEST_TIMEOUT, ROOM_HEADER, ROOM_SUFFIX, Room};
 use crate::net::{body, http};
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
@@ -16,9 +16,6 @@ use tokio::time::{Instant, sleep};
 
 /// Upper bound of a response, in bytes. This is enough for thousands of registrations.
 const MAX_RESPONSE: usize = 1 << 20;
-
-/// The default of [`Timing::request`].
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeouts and delays.
 #[derive(Clone, Copy, Debug)]

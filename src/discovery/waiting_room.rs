@@ -18,14 +18,17 @@
 
 use super::error::DiscoveryError;
 use super::registry::{LocalMember, Registry, check_distinct};
-use super::service::REQUEST_TIMEOUT;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The key of a room is that of its token with this suffix.
 pub(crate) const ROOM_SUFFIX: &str = "_waiting";
 
 /// A discovery service that has waiting rooms sends this header with the size of a token.
 pub(crate) const ROOM_HEADER: &str = "x-quorate-waiting-room";
+
+/// The timeout of one request to a discovery service.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A room expires this many seconds after its last change, so another machine must confirm within this time. That
 /// takes four requests, and one more that was under way.

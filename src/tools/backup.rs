@@ -83,8 +83,10 @@ pub(crate) async fn save_to_dir(
     has_endpoints: bool,
     data_dir: Option<&Path>,
     dir: &Path,
+    timeout: Option<std::time::Duration>,
 ) -> Result<(), BackupError> {
     let mut source = Source::of(client, warn);
+    source.timeout = timeout.unwrap_or(source.timeout);
     if let Some(data_dir) = data_dir {
         source.restrict_to(data_dir, has_endpoints)?;
     }

@@ -145,10 +145,10 @@ def backup_of_a_replaced_directory(ctx):
     [member] = ctx.static_cluster(size=1)
     ctx.put(member, "/before", "v")
     member.stop()
-    old, file = member.data.rename(ctx.dir / "old"), ctx.dir / "keys.gz"
+    old, file = member.data.rename(ctx.dir / "old"), ctx.dir / "backup"
     ctx.wait_healthy([member.start()])
     ctx.put(member, "/after", "v")
-    saved = ctx.run(ctx.programs["quorate"], "backup", "--data-dir", old, "--out", file, env=ctx.client_settings)
+    saved = ctx.run(ctx.programs["quorate"], "v2", "backup", "--data-dir", old, "--backup-dir", file, env=ctx.client_settings)
     expect_equal((saved.returncode, "was bootstrapped separately" in saved.stderr), (0, True), saved.stderr)
     keys = ctx.run(ctx.programs["quorate"], "check", "--json", file).stdout
     expect("/before" in keys and "/after" not in keys, f"the keys of the backup: {keys}")

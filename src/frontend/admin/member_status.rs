@@ -114,6 +114,7 @@ pub(crate) fn document(app: &App) -> Bytes {
             .map(|member| ListedMember::new(member, is_spare(member), &traffic))
             .collect(),
         detour: None,
+        bootstrap: None,
     };
     serde_json::to_vec(&document).expect("all keys are texts").into()
 }

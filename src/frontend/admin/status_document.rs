@@ -74,6 +74,9 @@ pub(crate) struct MemberStatus {
     /// Set by the reader: why another member had to ask this one, although it advertises a URL for other machines.
     #[serde(skip)]
     pub detour: Option<String>,
+    /// Set by the reader: the bootstrap in the head of the response.
+    #[serde(skip)]
+    pub bootstrap: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]

@@ -125,6 +125,7 @@ pub(super) fn open_descriptor(number: i32, path: &Path) -> io::Result<File> {
     let file = match number {
         1 => stdout()?,
         2 => io::stderr().as_fd().try_clone_to_owned()?.into(),
+        _ if is_own_descriptor(number) => return Err(Errno::BADF.into()),
         _ => match crate::system::duplicate_descriptor(number) {
             Ok(copy) => copy.into(),
             // The link has the access mode of its descriptor.
@@ -135,6 +136,14 @@ pub(super) fn open_descriptor(number: i32, path: &Path) -> io::Result<File> {
         },
     };
     unless_terminal(file)
+}
+
+/// Whether this process has opened the descriptor for itself. An inherited one never closes on `exec`.
+fn is_own_descriptor(number: i32) -> bool {
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{number}")).unwrap_or_default();
+    let flags =
+        info.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+    flags.is_some_and(|flags| flags & OFlags::CLOEXEC.bits() != 0)
 }
 
 /// Waits until a pipe has a reader.

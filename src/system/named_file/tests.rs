@@ -12,7 +12,9 @@ fn begin(path: &Path, if_exists: IfExists) -> io::Result<OutputFile> {
     file.write_all(b"new").map(|()| file)
 }
 
+/// Makes the descriptor look inherited.
 fn name_of(descriptor: &impl std::os::fd::AsFd) -> PathBuf {
+    rustix::io::fcntl_setfd(descriptor, rustix::io::FdFlags::empty()).unwrap();
     format!("/dev/fd/{}", descriptor.as_fd().as_raw_fd()).into()
 }
 

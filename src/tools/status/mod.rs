@@ -3,8 +3,9 @@
 mod report;
 
 use super::connection::ConnectionArgs;
-use super::remote::Remote;
+use super::remote::{Remote, Unserved};
 use super::tool::{Failure, Tool, print};
+use crate::net::bootstrap::Bootstrap;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select, select_ok};
 use report::{Answer, Listed, Report, Silence};
@@ -112,9 +113,11 @@ impl Asker {
     async fn ask(&self, url: &str, other: Option<&str>) -> Result<Answer, Silence> {
         let (member, query) =
             (self.remote.only(url), other.map(|id| format!("member={id}")).unwrap_or_default());
-        let body =
-            async { member.body(member.send(Method::GET, &query, Bytes::new(), self.timeout).await?).await };
-        let body = body.await.map_err(|error| Silence {
+        let asked = async {
+            let response = member.send(Method::GET, &query, Bytes::new(), self.timeout).await?;
+            Ok((Bootstrap::shown_in(response.headers()), member.body(response).await?))
+        };
+        let (bootstrap, body) = asked.await.map_err(|error: Unserved| Silence {
             is_older: error.status == Some(StatusCode::NOT_IMPLEMENTED),
             ..Silence::new(error.to_string())
         })?;
@@ -127,6 +130,6 @@ impl Asker {
                 ..Silence::new(format!("{url}: it runs an older release"))
             });
         }
-        Ok(answer)
+        Ok(Answer { bootstrap: bootstrap.map(|bootstrap| bootstrap.id), ..answer })
     }
 }

@@ -117,6 +117,13 @@ fn connection_errors<'a>(answers: &'a [Answer], id: &'a str) -> impl Iterator<It
 }
 
 impl Answer {
+    /// Two clusters with the same settings have the same ID.
+    fn is_foreign_to(&self, other: &Self) -> bool {
+        let have_clusters = !self.members.is_empty() && !other.members.is_empty();
+        (have_clusters && self.cluster_id != other.cluster_id)
+            || self.bootstrap.zip(other.bootstrap).is_some_and(|(own, other)| own != other)
+    }
+
     /// Whether its connections may still be opening.
     fn has_just_started(&self) -> bool {
         self.uptime.is_some_and(|seconds| seconds < CONNECTED_AFTER_SECONDS)
@@ -166,11 +173,7 @@ impl Report {
                 "Check --endpoints, the certificates and the password, and whether the members run."
             };
             report.add(format!("no member answers: {}", reasons.join("; ")), remedy);
-        } else if answers.iter().any(|answer| {
-            answer.cluster_id != answers[0].cluster_id
-                && !answer.members.is_empty()
-                && !answers[0].members.is_empty()
-        }) {
+        } else if answers.iter().any(|one| answers.iter().any(|other| one.is_foreign_to(other))) {
             report.add(
                 "the endpoints belong to several clusters".to_owned(),
                 "Correct --endpoints, or -advertise-client-urls.",

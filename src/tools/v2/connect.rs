@@ -117,7 +117,7 @@ pub(super) async fn client(globals: &Parsed, env: Environment<'_>) -> Result<Cli
     Ok(client)
 }
 
-fn total_timeout(globals: &Parsed) -> Option<Duration> {
+pub(super) fn total_timeout(globals: &Parsed) -> Option<Duration> {
     globals.duration("total-timeout").or(globals.duration("command-timeout"))
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct Source<'a> {
     pub(crate) cluster_id: Option<u64>,
     /// So are members of another bootstrap, unless this is 0.
     bootstrap: u64,
+    /// How long a member may take to begin its response.
+    pub(crate) timeout: Duration,
     pub(crate) audience: Audience,
     warn: fn(&str),
 }
@@ -45,6 +47,7 @@ impl<'a> Source<'a> {
             local: false,
             cluster_id: None,
             bootstrap: 0,
+            timeout: CONNECT_TIMEOUT + IDLE_TIMEOUT,
             audience: Audience::Operator,
             warn,
         }
@@ -155,7 +158,7 @@ impl<'a> Source<'a> {
     async fn request(&self, endpoint: &str) -> Result<reqwest::Response, String> {
         self.client.await_lookup().await;
         let request = self.client.backup_request(endpoint, !self.local).map_err(|error| error.to_string())?;
-        let response = tokio::time::timeout(CONNECT_TIMEOUT + IDLE_TIMEOUT, request.send()).await;
+        let response = tokio::time::timeout(self.timeout, request.send()).await;
         let mut response = response
             .map_err(|_| "no answer".to_owned())?
             .map_err(|error| crate::tls::explain(&error).unwrap_or_else(|| root_cause(&error)))?;

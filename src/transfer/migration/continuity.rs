@@ -1,15 +1,18 @@
 //! Notices that the etcd has lost its data, for example after a start with an empty directory or a restore.
 //!
-//! The copy may then be the only one. There are two proofs of a loss:
+//! The copy may then be the only one. There are three signs of a loss:
 //! - A read with a quorum returns a lower index than the copy has. A member that only lags fails this test.
 //! - The etcd has passed that index again, but its history has another event than the last one that was copied.
+//! - A listing lacks most of the copy's permanent keys, and no event has deleted them.
 //!
-//! Neither works if the etcd has passed the index by more than its history of 1,000 events while no copier could ask it.
+//! Only the last one remains if the etcd has passed the index by more than its history of 1,000 events while no copier
+//! could ask it, or if a heartbeat has repeated the last event. It is no proof, because the events may be lost. But
+//! a false alarm costs only a new import.
 
 use super::etcd::{Etcd, EtcdError};
 use super::watch::{Answer, CONFIRMED_SILENCE, watch};
 use crate::replica::Migration;
-use crate::store::{Event, Key};
+use crate::store::{Event, Key, Store};
 use crate::v2_client::Response;
 
 /// The ID with which the migration is claimed after a loss. Unlike the report, it outlasts the request for a cut-over.
@@ -48,6 +51,12 @@ impl LastEvent {
         (self.index, &self.key) != (other.index, &other.key)
             || self.value.as_ref().zip(other.value.as_ref()).is_some_and(|(own, other)| own != other)
     }
+}
+
+/// Whether these keys are most of those in the copy that have no TTL. A single one never is.
+pub(super) fn is_most_of(copy: &Store, removed: &[Key]) -> bool {
+    let permanent = removed.iter().filter(|key| copy.node(key).is_some_and(|node| !node.expires())).count();
+    permanent > 1 && 2 * permanent > copy.node_count() - copy.ttl_count()
 }
 
 /// Whether the etcd lacks changes up to the index `reached`, which it once had.

@@ -14,7 +14,7 @@
 //! the copy, the copier first applies the changes up to 90, and no others.
 
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
-use super::continuity::{LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source};
+use super::continuity::{LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source, is_most_of};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::follow;
 use super::queue::{Change, Receiver, queue};
@@ -329,26 +329,36 @@ impl Copier<'_> {
         let etcd = Arc::clone(&self.etcd);
         let list = |path: Key| async { (etcd.list(&path.to_string()).await, path) };
         let mut listings = stream::iter(hidden.into_iter().map(list)).buffered(LISTINGS_MAX);
+        let mut postponed = Vec::new();
         while let Some((listing, path)) = listings.next().await {
             let listing = listing?;
             if !listing.nodes.is_empty() && is_copied(&path) {
                 found.hidden.push(path.to_string());
             }
-            self.import_listing(path, listing, ttls, &mut found).await?;
+            if !self.import_listing(path.clone(), listing, ttls, false, &mut found).await? {
+                postponed.push(path);
+            }
         }
         // The root comes last, because it takes longest. So all are read at nearly the same time.
         let listing = etcd.list("/").await?;
-        self.import_listing(Key::root(), listing, ttls, &mut found).await?;
+        self.import_listing(Key::root(), listing, ttls, true, &mut found).await?;
+        // These remove keys, so they have waited until the root has shown that the etcd has not lost its data.
+        for path in postponed {
+            let listing = etcd.list(&path.to_string()).await?;
+            self.import_listing(path, listing, ttls, true, &mut found).await?;
+        }
         Ok(found)
     }
 
+    /// Returns `false` and imports nothing if the listing lacks keys of the copy, unless `may_remove` is set.
     async fn import_listing(
         &mut self,
         path: Key,
         mut listing: Listing,
         ttls: bool,
+        may_remove: bool,
         found: &mut Found,
-    ) -> Result<(), CopyError> {
+    ) -> Result<bool, CopyError> {
         self.catch_up(listing.index).await?;
         while self.seen != listing.index {
             // The copy contains later changes already.
@@ -357,8 +367,18 @@ impl Copier<'_> {
         }
         found.indexes.insert(listing.index);
         let view = self.member.read(Consistency::Local).await?;
-        let compared = tokio::task::spawn_blocking(move || compare(&view.store, &path, &listing, ttls));
-        let differences = compared.await.map_err(|error| CopyError::Failed(error.to_string()))?;
+        let compared = tokio::task::spawn_blocking(move || {
+            let differences = compare(&view.store, &path, &listing, ttls);
+            (is_most_of(&view.store, &differences.removed), differences)
+        });
+        let (is_lost, differences) = compared.await.map_err(|error| CopyError::Failed(error.to_string()))?;
+        if is_lost {
+            tracing::warn!(missing = differences.removed.len(), "the etcd lacks most keys of the copy");
+            return Err(CopyError::SourceLost);
+        }
+        if !may_remove && !differences.removed.is_empty() {
+            return Ok(false);
+        }
         found.refreshed += differences.refreshed;
         found.corrected += differences.nodes.len() + differences.removed.len() - differences.refreshed;
         for keys in differences.removed.chunks(1000) {
@@ -374,10 +394,10 @@ impl Copier<'_> {
                 bytes = 0;
             }
         }
-        if nodes.is_empty() {
-            return Ok(());
+        if !nodes.is_empty() {
+            self.import(Import { nodes, ..Import::default() }).await?;
         }
-        self.import(Import { nodes, ..Import::default() }).await
+        Ok(true)
     }
 
     /// Ends the migration.

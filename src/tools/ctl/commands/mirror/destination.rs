@@ -39,9 +39,9 @@ impl<'a> Destination<'a> {
         Self { cluster, source, source_key, may_be_source, is_within_source: None, examined: None }
     }
 
-    /// The bootstrap of the destination, if it has shown one.
-    pub(super) fn bootstrap(&self) -> Option<u64> {
-        self.cluster.bootstrap()
+    /// The bootstrap or the latest recovery of the destination, if it has shown one.
+    pub(super) async fn history(&self) -> Result<Option<u64>> {
+        Ok(self.cluster.connect().await?.bootstrap.map(|bootstrap| bootstrap.latest))
     }
 
     pub(super) async fn write(&mut self, method: Method, request: &impl Message) -> Result {

@@ -46,7 +46,7 @@ It runs until it is stopped or a write fails, and prints the number of copied ch
 The copies have their own revisions, and no leases. Other keys in the destination are unchanged. It stops if \
 the destination leads to the source, or if the source loses its data.";
 
-const NEW_DESTINATION: &str = "the destination was restored or bootstrapped again";
+const NEW_DESTINATION: &str = "the destination was recovered, restored or bootstrapped again";
 
 /// What the user can do after the source has lost its data.
 const KEPT_COPY: &str = "The mirror has stopped, and the destination keeps its copy. To use it, move the clients there, \
@@ -72,7 +72,7 @@ struct Mirror<'a> {
     source_anchor: Anchor,
     /// The first ID that the source has shown, or 0.
     source_id: u64,
-    /// The bootstrap that has received the copy.
+    /// The bootstrap or recovery that has received the copy.
     destination_anchor: Anchor,
 }
 
@@ -138,10 +138,12 @@ impl Mirror<'_> {
         self.destination.connect().await?;
         self.source_anchor = Anchor::new(self.source.bootstrap());
         loop {
-            self.destination_anchor = Anchor::new(self.destination.bootstrap());
+            self.destination_anchor = Anchor::new(self.destination.history().await?);
             match self.copy(from).await {
                 Err(error) if error.text == NEW_DESTINATION => {
-                    print_warning(&format!("{NEW_DESTINATION}; copying again from the start"));
+                    print_warning(&format!(
+                        "{NEW_DESTINATION}; copying again from the start. Deleted keys that it has got back stay"
+                    ));
                 }
                 ended => return ended,
             }
@@ -187,11 +189,11 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Fails if the destination lacks the earlier writes, because it is another bootstrap.
+    /// Fails if the destination may lack earlier writes, because it has another history.
     async fn write(&mut self, method: Method, request: &impl prost::Message, changes: usize) -> Result {
         self.destination.write(method, request).await?;
         self.copied.set(self.copied.get() + changes as u64);
-        if self.destination_anchor.has_moved(self.destination.bootstrap()) {
+        if self.destination_anchor.has_moved(self.destination.history().await?) {
             return Err(Error::new(FAILED, NEW_DESTINATION));
         }
         Ok(())
