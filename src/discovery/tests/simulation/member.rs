@@ -19,6 +19,9 @@ use std::time::Duration;
 const TICK_MS: u64 = 100;
 const LIMITS: HistoryLimits = HistoryLimits { events: 10, bytes: 1 << 16, v3_bytes: 1 << 16 };
 
+/// What the member at an index does periodically.
+type Task = fn(&mut World, usize);
+
 /// The data directory of a member.
 pub(super) struct Data {
     pub(super) id: u64,
@@ -173,7 +176,7 @@ impl World {
         if uptime % 500 == STEP_MS {
             self.keep_connections(at);
         }
-        let tasks: [(u64, fn(&mut Self, usize)); 5] = [
+        let tasks: [(u64, Task); 5] = [
             (TICK_MS, |world, at| world.input(at, Input::Tick)),
             (500, Self::make_request),
             (1_000, Self::keep_registered),
@@ -235,8 +238,8 @@ impl World {
         let members = &member.replica.state().members;
         let is_starting = self.hosts[at].data.as_ref().unwrap().peer_urls != self.hosts[at].peer_urls();
         let lives = |id: u64| id == member.id || self.connected(at, id).is_some();
-        !(is_starting && members.values().filter(|member| !member.standby).count() == 1)
-            && !members.iter().any(|(id, info)| info.peer_urls == peer_urls && lives(*id))
+        let may_have_moved = is_starting && members.values().filter(|member| !member.standby).count() == 1;
+        !may_have_moved && !members.iter().any(|(id, info)| info.peer_urls == peer_urls && lives(*id))
     }
 
     /// A leader lets the token lead to its members.

@@ -191,12 +191,12 @@ impl World {
                 self.call_service(at, Task::Write(writes), 0);
             }
             Ok(Step::WriteRoom(room)) => {
-                self.call_service(at, Task::Write(vec![Write::Room(room, index)]), 0)
+                self.call_service(at, Task::Write(vec![Write::Room(room, index)]), 0);
             }
             Ok(Step::Wait { .. }) => self.call_service(at, Task::ReadRegistry, POLL_MS),
             Ok(Step::Start(id, members)) => self.found(at, id, members),
             Err(DiscoveryError::Full { .. }) if self.process(at).may_join_instead => {
-                self.schedule(at, Task::Wake, 500)
+                self.schedule(at, Task::Wake, 500);
             }
             Err(_) => self.stop(at),
         }
