@@ -26,6 +26,7 @@ STEPS = {
     "busy": "tests/busy.py",
     **steps_of("tests/release/steps", "seeds mutants"),
     **steps_of("tests/run", "optimized disk_states comparisons all_checks million benchmarks fleets etcd_suites hosts node limits"),
+    **steps_of("tests/run", "guest_unlocked"),
     **steps_of("tests/installation", "git packages crate", "install_"),
     **steps_of("tests/platforms", "macos aarch64"),
     **steps_of("tests/fuzz/run", "archives gateway heads peers requests snapshots", "fuzz_"),
