@@ -75,6 +75,10 @@ impl Knowledge {
         urls
     }
 
+    pub(super) fn is_at_token(&self, url: &String) -> bool {
+        self.token_urls.contains(url)
+    }
+
     pub(super) fn knows_addresses(&self) -> bool {
         self.settings.has_peers || !self.urls().is_empty()
     }

@@ -273,6 +273,14 @@ impl Seeker {
         }
     }
 
+    /// Whether this machine has the key of an initial member that has never run. The token must still list that member,
+    /// because the answer may come from a voter that has missed a recovery.
+    fn has_unused_place(&self, known: &Knowledge, answer: &JoinAnswer) -> bool {
+        let own = answer.members.iter().find(|member| member.id == self.founder_id);
+        known.stored_id == Some(self.founder_id)
+            && own.is_some_and(|own| !own.has_run && own.peer_urls.iter().any(|url| known.is_at_token(url)))
+    }
+
     fn on_answer(&mut self, known: &mut Knowledge, now: Duration, answer: &JoinAnswer) -> Action {
         self.answered_at = now;
         known.learn_answer(answer);
@@ -286,14 +294,8 @@ impl Seeker {
             Verdict::Wait { reason } if known.only_joins && !answer.heals => {
                 return Action::Quit(Refusal::NotOffered(reason.clone()));
             }
-            // The cluster may have no quorum without this machine, which has the key of a place that was never used.
-            Verdict::Wait { .. }
-                if known.stored_id == Some(self.founder_id)
-                    && answer
-                        .members
-                        .iter()
-                        .any(|member| member.id == self.founder_id && !member.has_run) =>
-            {
+            // The cluster may have no quorum without this machine.
+            Verdict::Wait { .. } if self.has_unused_place(known, answer) => {
                 return Action::Found { may_join_instead: false };
             }
             Verdict::Wait { reason } => known.problem = format!("waiting for the running cluster: {reason}"),

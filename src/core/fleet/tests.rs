@@ -56,6 +56,24 @@ fn answered(url: &str, kind: &str) -> Event {
     Event::Answered { url: url.to_owned(), answer: Box::new(answer), paths }
 }
 
+#[test]
+fn a_late_founder_starts_beside_a_member_without_a_quorum_unless_the_token_has_dropped_it() {
+    for (at_token, kind, starts) in
+        [("own", "forming", true), ("own", "emptied", false), ("recovered", "forming", false)]
+    {
+        let settings =
+            Settings { election_timeout: Duration::from_secs(1), has_peers: true, can_forward: true };
+        let mut machine = Machine::new(settings);
+        machine.set_stored_id(Some(FOUNDER));
+        machine.seek(Duration::ZERO, JoinRequest { id: FOUNDER, ..JoinRequest::default() }, 5);
+        let founders = BTreeMap::from([(FOUNDER, ("own".to_owned(), vec!["own".to_owned()]))]);
+        let owner = TokenOwner { id: CLUSTER, founders, present_urls: Some(vec![at_token.to_owned()]) };
+        machine.step(Duration::ZERO, Event::Token(Ok(Token::Owned(owner))));
+        let action = machine.step(Duration::ZERO, answered("a", kind));
+        assert_eq!(matches!(action, Action::Found { .. }), starts, "{at_token} {kind}: {action:?}");
+    }
+}
+
 fn event(word: &str) -> Event {
     let owned = |id, founder: &str, present: Option<&str>| {
         let founders = BTreeMap::from([(FOUNDER, (founder.to_owned(), vec![founder.to_owned()]))]);
