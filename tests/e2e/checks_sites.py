@@ -461,10 +461,11 @@ def import_with_equal_heartbeats(ctx):
     """A service always writes the same value, so both histories have the same event at the index of the copy."""
     etcd, new = ctx.etcd("etcd").start(), single(ctx, "new")
     ctx.wait_healthy([etcd])
-    for number in range(30):
-        ctx.put(etcd, f"/app/{number}", "kept")
     ctx.put(etcd, "/heartbeat", "up")
     quorate(ctx, "import", "--to", new.url, "--from", etcd.url)
+    # Each hidden key has a listing of its own.
+    for number in range(30):
+        ctx.put(etcd, f"/app/_{number}", "kept")
 
     def wait_for_index(index):
         def has_index_or_has_stopped():

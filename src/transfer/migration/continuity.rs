@@ -3,16 +3,16 @@
 //! The copy may then be the only one. There are three signs of a loss:
 //! - A read with a quorum returns a lower index than the copy has. A member that only lags fails this test.
 //! - The etcd has passed that index again, but its history has another event than the last one that was copied.
-//! - A listing lacks most of the copy's permanent keys, and no event has deleted them.
+//! - The etcd lacks more of the copy's keys than it has, and no event has deleted them. Keys with a TTL do not count.
 //!
 //! Only the last one remains if the etcd has passed the index by more than its history of 1,000 events while no copier
 //! could ask it, or if a heartbeat has repeated the last event. It is no proof, because the events may be lost. But
 //! a false alarm costs only a new import.
 
-use super::etcd::{Etcd, EtcdError};
+use super::etcd::{Etcd, EtcdError, Listing};
 use super::watch::{Answer, CONFIRMED_SILENCE, watch};
 use crate::replica::Migration;
-use crate::store::{Event, Key, Store};
+use crate::store::{Event, Key, Node, Store};
 use crate::v2_client::Response;
 
 /// The ID with which the migration is claimed after a loss. Unlike the report, it outlasts the request for a cut-over.
@@ -53,10 +53,31 @@ impl LastEvent {
     }
 }
 
-/// Whether these keys are most of those in the copy that have no TTL. A single one never is.
-pub(super) fn is_most_of(copy: &Store, removed: &[Key]) -> bool {
-    let permanent = removed.iter().filter(|key| copy.node(key).is_some_and(|node| !node.expires())).count();
-    permanent > 1 && 2 * permanent > copy.node_count() - copy.ttl_count()
+/// Counts the keys without a TTL in the listings of one comparison.
+#[derive(Default)]
+pub(super) struct Census {
+    listed: usize,
+    /// Those that only the copy has.
+    missing: usize,
+}
+
+impl Census {
+    pub(super) fn of(copy: &Store, listing: &Listing, removed: &[Key]) -> Self {
+        let expires = |key: &Key| copy.node(key).is_some_and(Node::expires);
+        let is_permanent = |key: &&Key| !expires(key) && !key.ancestors().any(|dir| expires(&dir));
+        let listed = listing.nodes.iter().filter(|node| !node.dir && node.expiration.is_none()).count();
+        let is_file = |key: &&Key| copy.node(key).is_some_and(|node| !node.is_dir());
+        Self { listed, missing: removed.iter().filter(is_file).filter(is_permanent).count() }
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        (self.listed, self.missing) = (self.listed + other.listed, self.missing + other.missing);
+    }
+
+    /// A single key is no sign of a loss.
+    pub(super) fn shows_loss(&self) -> bool {
+        self.missing > self.listed.max(1)
+    }
 }
 
 /// Whether the etcd lacks changes up to the index `reached`, which it once had.

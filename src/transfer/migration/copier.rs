@@ -14,7 +14,7 @@
 //! the copy, the copier first applies the changes up to 90, and no others.
 
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
-use super::continuity::{LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source, is_most_of};
+use super::continuity::{Census, LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::follow;
 use super::queue::{Change, Receiver, queue};
@@ -202,6 +202,15 @@ async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyErr
     Copier { member, etcd, id, changes, held: None, seen, is_complete }.run().await
 }
 
+/// What happens if a listing lacks keys of the copy. None is removed before all listings are counted.
+enum Removals<'a> {
+    /// Counts the listing, and imports it only if it lacks nothing.
+    Postpone(&'a mut Census),
+    /// This is the last listing to count. Fails if all of them together show a loss.
+    Check(Census),
+    Apply,
+}
+
 struct Copier<'a> {
     member: &'a Handle,
     etcd: Arc<Etcd>,
@@ -329,34 +338,37 @@ impl Copier<'_> {
         let etcd = Arc::clone(&self.etcd);
         let list = |path: Key| async { (etcd.list(&path.to_string()).await, path) };
         let mut listings = stream::iter(hidden.into_iter().map(list)).buffered(LISTINGS_MAX);
-        let mut postponed = Vec::new();
+        let (mut postponed, mut census) = (Vec::new(), Census::default());
         while let Some((listing, path)) = listings.next().await {
             let listing = listing?;
             if !listing.nodes.is_empty() && is_copied(&path) {
                 found.hidden.push(path.to_string());
             }
-            if !self.import_listing(path.clone(), listing, ttls, false, &mut found).await? {
+            if !self
+                .import_listing(path.clone(), listing, ttls, Removals::Postpone(&mut census), &mut found)
+                .await?
+            {
                 postponed.push(path);
             }
         }
         // The root comes last, because it takes longest. So all are read at nearly the same time.
         let listing = etcd.list("/").await?;
-        self.import_listing(Key::root(), listing, ttls, true, &mut found).await?;
+        self.import_listing(Key::root(), listing, ttls, Removals::Check(census), &mut found).await?;
         // These remove keys, so they have waited until the root has shown that the etcd has not lost its data.
         for path in postponed {
             let listing = etcd.list(&path.to_string()).await?;
-            self.import_listing(path, listing, ttls, true, &mut found).await?;
+            self.import_listing(path, listing, ttls, Removals::Apply, &mut found).await?;
         }
         Ok(found)
     }
 
-    /// Returns `false` and imports nothing if the listing lacks keys of the copy, unless `may_remove` is set.
+    /// Returns `false` and imports nothing if the listing is postponed.
     async fn import_listing(
         &mut self,
         path: Key,
         mut listing: Listing,
         ttls: bool,
-        may_remove: bool,
+        removals: Removals<'_>,
         found: &mut Found,
     ) -> Result<bool, CopyError> {
         self.catch_up(listing.index).await?;
@@ -369,15 +381,24 @@ impl Copier<'_> {
         let view = self.member.read(Consistency::Local).await?;
         let compared = tokio::task::spawn_blocking(move || {
             let differences = compare(&view.store, &path, &listing, ttls);
-            (is_most_of(&view.store, &differences.removed), differences)
+            (Census::of(&view.store, &listing, &differences.removed), differences)
         });
-        let (is_lost, differences) = compared.await.map_err(|error| CopyError::Failed(error.to_string()))?;
-        if is_lost {
-            tracing::warn!(missing = differences.removed.len(), "the etcd lacks most keys of the copy");
-            return Err(CopyError::SourceLost);
-        }
-        if !may_remove && !differences.removed.is_empty() {
-            return Ok(false);
+        let (counted, differences) = compared.await.map_err(|error| CopyError::Failed(error.to_string()))?;
+        match removals {
+            Removals::Postpone(census) => {
+                census.add(&counted);
+                if !differences.removed.is_empty() {
+                    return Ok(false);
+                }
+            }
+            Removals::Check(mut census) => {
+                census.add(&counted);
+                if census.shows_loss() {
+                    tracing::warn!("the etcd lacks most keys of the copy");
+                    return Err(CopyError::SourceLost);
+                }
+            }
+            Removals::Apply => {}
         }
         found.refreshed += differences.refreshed;
         found.corrected += differences.nodes.len() + differences.removed.len() - differences.refreshed;
