@@ -7,14 +7,14 @@ use super::stopped::stopped_state;
 use crate::member::{BackendError, bootstrap_of};
 use crate::net::body;
 use crate::proto::state::record::Body;
-use crate::storage::Owner;
+use crate::storage::{Owner, StorageError};
 use crate::text::root_cause;
 use crate::text::setting::{Audience, Remedy};
 use crate::v2_client::Client;
 use bytes::Bytes;
 use reqwest::StatusCode;
 use std::io::Cursor;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,8 +31,8 @@ pub(crate) struct Source<'a> {
     pub(crate) local: bool,
     /// Members of other clusters are skipped.
     pub(crate) cluster_id: Option<u64>,
-    /// So are members of another bootstrap, unless this is 0.
-    bootstrap: u64,
+    /// The data directory, and the client URLs of its member.
+    owner: Option<(PathBuf, Vec<String>)>,
     /// How long a member may take to begin its response.
     pub(crate) timeout: Duration,
     pub(crate) audience: Audience,
@@ -46,7 +46,7 @@ impl<'a> Source<'a> {
             endpoints: client.endpoint_names(),
             local: false,
             cluster_id: None,
-            bootstrap: 0,
+            owner: None,
             timeout: CONNECT_TIMEOUT + IDLE_TIMEOUT,
             audience: Audience::Operator,
             warn,
@@ -69,8 +69,7 @@ impl<'a> Source<'a> {
             }
         };
         self.cluster_id = Some(owner.cluster_id);
-        // If the member does not run, a wiped cluster with the same ID may answer at its addresses.
-        self.bootstrap = stopped_state(data_dir).map_or(0, |state| bootstrap_of(&state.foundings));
+        self.owner = Some((data_dir.to_owned(), owner.client_urls.clone()));
         if !has_endpoints && !owner.client_urls.is_empty() {
             self.endpoints.clear();
         }
@@ -139,7 +138,7 @@ impl<'a> Source<'a> {
             ));
         }
         let bootstrap = head.membership.map_or(0, |membership| bootstrap_of(&membership.foundings));
-        if bootstrap != 0 && ![0, bootstrap].contains(&self.bootstrap) {
+        if bootstrap != 0 && self.replaced_bootstrap(endpoint).is_some_and(|own| own != bootstrap) {
             return Err(
                 "it has the cluster ID of the data directory, but was bootstrapped separately".to_owned()
             );
@@ -153,6 +152,20 @@ impl<'a> Source<'a> {
             ));
         }
         Ok((start, response))
+    }
+
+    /// If the member of the data directory does not run, a wiped cluster with the same ID may answer at its address.
+    /// Only then does this load the directory, and return its bootstrap.
+    fn replaced_bootstrap(&self, endpoint: &str) -> Option<u64> {
+        let (data_dir, _) = self.owner.as_ref().filter(|(_, urls)| urls.iter().any(|url| url == endpoint))?;
+        match stopped_state(data_dir) {
+            Ok(state) => Some(bootstrap_of(&state.foundings)).filter(|bootstrap| *bootstrap != 0),
+            Err(BackupError::DataDir(StorageError::Locked { .. })) => None,
+            Err(error) => {
+                (self.warn)(&format!("cannot check that {endpoint} has the data of this directory: {error}"));
+                None
+            }
+        }
     }
 
     async fn request(&self, endpoint: &str) -> Result<reqwest::Response, String> {
