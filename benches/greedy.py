@@ -4,7 +4,8 @@
 Every 10 ms, the well-behaved client puts a key that it watches, with a lease that it renews every 100 ms. It does not wait
 for responses, so a stall counts for all requests that it delays. Both clients use the leader, from the same address.
 Runs of the two products alternate. The table has the median p99, its range, and the total of each count. The benchmark fails if
-Quorate's median is more than 2 ms above etcd's, or if Quorate returns an error to this client or has an election in any run.
+Quorate's median is higher than etcd's, or if Quorate returns an error to this client or has an election in any run. Beside
+`leaked-watches`, the median may be 2 ms higher.
 
     cargo build --release
     target/e2e-venv/bin/python benches/greedy.py --quorate target/release/quorate --etcd target/v3/etcd
@@ -34,8 +35,8 @@ INTERVAL = 0.01
 # A request without a response in this time is an error, in seconds.
 TIMEOUT = 5.0
 KEY = b"well-behaved"
-# How far Quorate's median may be above etcd's. Without a margin, chance would decide a tie.
-MARGIN_MS = 2.0
+# How far Quorate's median may be above etcd's, for the clients beside which both are equally fast. Chance would decide such a tie.
+MARGINS_MS = {"leaked-watches": 2.0}
 
 
 @dataclasses.dataclass
@@ -176,7 +177,7 @@ def main() -> None:
             p99s = sorted(run.p99_ms for run in own_runs)
             counts = " | ".join(map(str, dataclasses.astuple(result)[1:]))
             print(f"| {name} | {product} | {result.p99_ms:.1f} ms | {p99s[0]:.1f} to {p99s[-1]:.1f} | {counts} |", flush=True)
-        if ours.errors or ours.elections or ours.p99_ms > theirs.p99_ms + MARGIN_MS:
+        if ours.errors or ours.elections or ours.p99_ms > theirs.p99_ms + MARGINS_MS.get(name, 0):
             failed.append(name)
     if failed:
         sys.exit(f"greedy: Quorate has missed the goal beside {', '.join(failed)}")
