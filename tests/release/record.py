@@ -29,6 +29,11 @@ class Row:
         own = self.commit + self.result.removeprefix(FAILED) if self.outcome == FAILED else ""
         return ", ".join(filter(None, [self.earlier_failures, own]))
 
+    def seed_to_repeat(self):
+        """The first seed of the range that has failed last, or `None` if the step has passed since."""
+        firsts = re.findall(r"\(seeds (\d+)\.\.", self.failures())
+        return firsts[-1] if firsts and self.outcome != PASSED else None
+
 
 def parse(page):
     """Returns the row of each step that has one. The table ends the page."""

@@ -1,6 +1,7 @@
 """Runs steps in a clone, and keeps their record."""
 
 import fcntl
+import os
 import re
 import subprocess
 import sys
@@ -77,15 +78,18 @@ class Suite:
         return self.git("rev-parse", "--short=8", "HEAD").stdout.strip()
 
     def run(self, step):
-        """Returns whether the step has not failed."""
+        """Returns whether the step has not failed. A step with seeds repeats a failed range until that range passes."""
         commit, log, began = self.commit(), self.logs / f"{step}.log", time.monotonic()
         self.logs.mkdir(parents=True, exist_ok=True)
         print(f"{step}: {self.steps[step]} > {log}", flush=True)
+        row = self.present_rows().get(step)
+        first = row and row.seed_to_repeat()
+        environment = {**os.environ, "SIM_FROM": first} if first else None
         # An interrupted repetition must not leave the earlier success.
         self.save(step, commit, "", record.OPEN)
         with log.open("w") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-            code = subprocess.run(self.steps[step], shell=True, cwd=self.root, check=False, **streams).returncode
+            code = subprocess.run(self.steps[step], shell=True, cwd=self.root, env=environment, check=False, **streams).returncode
         if self.commit() != commit:
             sys.exit(f"the commit has changed during the step {step}; run the suite in a clone of its own")
         minutes, result = f"{(time.monotonic() - began) / 60:.1f}", record.result(code, log.read_text(errors="replace"))

@@ -115,6 +115,19 @@ class SuiteTest(unittest.TestCase):
         self.assertEqual(row.earlier_failures, f"{commit} (seeds 1..5), {commit} (seeds 5..9)")
         self.assertNotIn("good", self.suite.remaining())
 
+    def test_a_failed_range_of_seeds_is_repeated_until_it_passes(self):
+        def run(new, last_command):
+            self.suite.steps["good"] = f'range=${{SIM_FROM:-{new}}}..99; echo seeds $range; echo seeds $range passed; {last_command}'
+            self.suite.run("good")
+            return self.written_rows()["good"].result
+
+        self.assertEqual(run(1, "false"), "failed (seeds 1..99)")
+        self.assertEqual(run(2, "false"), "failed (seeds 1..99)")
+        self.assertRaises(SystemExit, run, 3, "touch change")
+        self.commit("change", "")
+        self.assertEqual(run(4, "true"), "passed (seeds 1..99)")
+        self.assertEqual(run(5, "true"), "passed (seeds 5..99)")
+
     def test_the_real_record_lists_all_steps(self):
         page = (main.ROOT / PAGE).read_text()
         self.assertEqual(record.render(page, main.STEPS, record.parse(page)), page)
