@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate::internals::frontend::testing;
 use quorate::internals::replica::{
     CommandVersions, Effect, Input, LogPosition, MemberInfo, Outgoing, Recovered, Replica, ReplicaConfig,
-    Reply, State, Token,
+    Reply, State, Thresholds, Token,
 };
 use quorate::internals::store::{
     ClusterTime, Command, Event, HistoryLimits, Key, Outcome, Store, WatcherHub,
@@ -108,6 +108,7 @@ impl Trio {
                 hands_over: true,
                 quota_bytes: 0,
                 versions: CommandVersions::default(),
+                thresholds: Thresholds::DEFAULT,
                 log_held_bytes: 32 << 20,
                 id,
                 session: id,

@@ -33,6 +33,7 @@ use crate::member::stats::ServerStats;
 use crate::member::watch::{self, AppliedBatch, WatchDispatcher};
 use crate::replica::{
     COMMAND_VERSION, CommandVersions, Condition, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
+    Thresholds,
 };
 use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
 use crate::system::supervisor::{self, Supervisor};
@@ -443,6 +444,7 @@ fn replica_config(config: &Config, identity: &Identity, quota_bytes: u64) -> Rep
         log_held_bytes: LOG_HELD_BYTES,
         quota_bytes,
         versions: CommandVersions::default(),
+        thresholds: Thresholds::DEFAULT,
     }
 }
 

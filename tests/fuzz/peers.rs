@@ -11,6 +11,7 @@ use quorate::internals::proto::peer::Frame;
 use quorate::internals::replica::FatalError::{InvalidChange, RejectedChange, UndecodableEntry};
 use quorate::internals::replica::{
     CommandVersions, Effect, Input, LogPosition, MemberInfo, Recovered, Replica, ReplicaConfig, State,
+    Thresholds,
 };
 use quorate::internals::store::HistoryLimits;
 use raft::eraftpb::{HardState, Message};
@@ -35,6 +36,7 @@ fn member() -> Replica {
         log_held_bytes: 1 << 20,
         quota_bytes: 0,
         versions: CommandVersions::default(),
+        thresholds: Thresholds::DEFAULT,
     };
     let recovered = Recovered {
         state: State::founding(7, members, limits),

@@ -4,6 +4,7 @@ use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::version::CommandVersions;
+use crate::replica::thresholds::Thresholds;
 use crate::store::ClusterTime;
 use raft::eraftpb::{Entry, HardState};
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub struct ReplicaConfig {
     pub quota_bytes: u64,
     /// The commands that this program supports.
     pub versions: CommandVersions,
+    /// The sizes and counts at which the core takes another path.
+    pub thresholds: Thresholds,
 }
 
 impl ReplicaConfig {

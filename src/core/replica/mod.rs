@@ -57,6 +57,7 @@ mod replication;
 mod requests;
 mod state;
 mod survivors;
+mod thresholds;
 mod ttl;
 
 pub use crate::proto::command::migration_step::Step as MigrationStep;
@@ -104,5 +105,6 @@ pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
 };
 pub use survivors::{Obstacle, Survivor, Survivors};
+pub use thresholds::Thresholds;
 pub use ttl::renewal_queue::{RenewalQueue, pause_after_renewal};
 pub use ttl::renewals::is_renewal;

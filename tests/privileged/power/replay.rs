@@ -4,7 +4,7 @@
 use crate::power::disk::{Disk, Fate, Mark, Op};
 use crate::power::record::{KEYS, Recording};
 use quorate::internals::replica::{
-    CommandVersions, Effect, Input, Recovered, Replay, Replica, ReplicaConfig, State,
+    CommandVersions, Effect, Input, Recovered, Replay, Replica, ReplicaConfig, State, Thresholds,
 };
 use quorate::internals::storage::DataDir;
 use quorate::internals::store::{HistoryLimits, Key};
@@ -198,6 +198,7 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
     let replica_config = ReplicaConfig {
         quota_bytes: 0,
         versions: CommandVersions::default(),
+        thresholds: Thresholds::DEFAULT,
         log_held_bytes: 32 << 20,
         id: identity.member_id,
         incarnation: identity.incarnation,

@@ -63,7 +63,7 @@ impl Replica {
                 self.apply_requests(&entry, now)?;
             }
             self.requests.on_entry_applied(entry.data.len());
-            self.participant.on_applied(self.node.state());
+            self.participant.on_applied(&self.node);
         }
 
         if self.node.applied() != before {

@@ -22,7 +22,7 @@ use crate::proto::peer::{Outlook, RequestNumbers};
 use crate::replica::handover::Handover;
 use crate::replica::leader::bootstrap::Bootstrap;
 use crate::replica::leader::parts::Parts;
-use crate::replica::leader::proposal_queue::{ProposalQueue, QUEUE_BYTES_MAX, RENEWAL_ROOM_BYTES};
+use crate::replica::leader::proposal_queue::ProposalQueue;
 use crate::replica::leader::propose::Proposer;
 use crate::replica::leader::proposed::Proposed;
 use crate::replica::membership::propose::{ChangeQueue, Next};
@@ -110,7 +110,7 @@ impl Leader {
 
     /// Queues requests of this member or of a follower.
     pub(crate) fn enqueue(&mut self, parts: &Parts, now: Duration, mut batch: Batch) {
-        self.changes.take_from(&mut batch, now + parts.node.config().request_timeout);
+        self.changes.take_from(parts.node, &mut batch, now + parts.node.config().request_timeout);
         if !batch.requests.is_empty() {
             self.queue.push(batch, now, parts.requests.groups_renewals());
         }
@@ -125,10 +125,11 @@ impl Leader {
         mut batch: Batch,
     ) {
         let version_max = parts.node.state().usable_version().min(parts.node.config().versions.newest);
-        if batch.version > version_max || self.queue.bytes() >= QUEUE_BYTES_MAX + RENEWAL_ROOM_BYTES {
+        let bytes_max = parts.node.thresholds().queue_bytes;
+        if batch.version > version_max || self.queue.bytes() >= bytes_max + bytes_max / 4 {
             return;
         }
-        if self.queue.bytes() >= QUEUE_BYTES_MAX {
+        if self.queue.bytes() >= bytes_max {
             batch.requests.retain(is_urgent_request);
         }
         self.drop_refused(parts, now, from, &mut batch);

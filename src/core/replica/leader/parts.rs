@@ -4,7 +4,7 @@ use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
 use crate::replica::log::Log;
 use crate::replica::membership::Reconfiguration;
-use crate::replica::node::{RaftNode, UNCOMMITTED_BYTES_MAX};
+use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
 use crate::replica::peers::Peers;
 use crate::replica::requests::Requests;
@@ -33,7 +33,7 @@ impl Parts<'_> {
     }
 
     pub(super) fn has_too_much_uncommitted(&self) -> bool {
-        self.node.raft().uncommitted_size() >= UNCOMMITTED_BYTES_MAX
+        self.node.raft().uncommitted_size() >= self.node.thresholds().uncommitted_bytes
     }
 
     /// How many more bytes of ordinary writes the leader may propose.

@@ -12,16 +12,6 @@ use prost::Message as _;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Size at which no more requests are added to an entry, in bytes.
-pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
-
-/// Size of queued requests, in bytes, at which a leader drops forwarded requests. The members that
-/// forwarded them send them again.
-pub(crate) const QUEUE_BYTES_MAX: usize = 64 << 20;
-
-/// Further bytes that a full queue has for renewals.
-pub(crate) const RENEWAL_ROOM_BYTES: usize = QUEUE_BYTES_MAX / 4;
-
 /// Number of requests that wake the core while the disk is busy. Fewer requests can wait until the
 /// write is complete, because that wakes the core anyway.
 const WAKE_WHILE_DISK_BUSY: usize = 64;
@@ -155,12 +145,12 @@ impl ProposalQueue {
         self.has_urgent = self.batches.iter().flat_map(|batch| &batch.requests).any(is_urgent_request);
     }
 
-    /// Removes and returns the requests that may overtake the others, up to the size of an entry.
-    pub(crate) fn take_ahead(&mut self, overtakes: fn(&Body) -> bool) -> Vec<Batch> {
+    /// Removes and returns the requests that may overtake the others, up to about `budget` bytes.
+    pub(crate) fn take_ahead(&mut self, budget: usize, overtakes: fn(&Body) -> bool) -> Vec<Batch> {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         self.batches.retain_mut(|batch| {
             let ahead = batch.requests.extract_if(.., |request| {
-                let is_taken = bytes < ENTRY_BYTES_MAX && request.body.as_ref().is_some_and(overtakes);
+                let is_taken = bytes < budget && request.body.as_ref().is_some_and(overtakes);
                 if is_taken {
                     bytes += request.encoded_len();
                 }

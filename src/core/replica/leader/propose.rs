@@ -9,10 +9,9 @@ use crate::proto::command::{Batch, Entry};
 use crate::replica::failure::Failure;
 use crate::replica::leader::bootstrap::{self, Bootstrap};
 use crate::replica::leader::parts::Parts;
-use crate::replica::leader::proposal_queue::{ENTRY_BYTES_MAX, ProposalQueue};
+use crate::replica::leader::proposal_queue::ProposalQueue;
 use crate::replica::leader::proposed::Proposed;
 use crate::replica::replication::Replication;
-use crate::replica::requests::FORWARDED_BYTES;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::codec_v3;
 use crate::replica::state::limits::LIMITS_VERSION;
@@ -25,13 +24,6 @@ use crate::store::v3::{Command, Write};
 use prost::Message as _;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// Maximum number of keys that one entry expires, so that many expiries at once do not delay other
-/// writes.
-const EXPIRE_LIMIT: u32 = 1_000;
-
-/// Number of leases that one entry renews, at most. It stays far below the size limit of an entry.
-const LEASES_PER_ENTRY: usize = 1 << 14;
 
 /// A leader that is ready and has room for entries, for the length of one call.
 ///
@@ -67,7 +59,8 @@ impl Proposer<'_, '_> {
             return;
         }
         if self.propose_queued(expires) && (is_urgent || self.removal_needs_entry()) {
-            self.propose_entry(Vec::new(), if expires { EXPIRE_LIMIT } else { 0 });
+            let expire_limit = if expires { self.parts.node.thresholds().expiries_per_entry } else { 0 };
+            self.propose_entry(Vec::new(), expire_limit);
         }
     }
 
@@ -115,8 +108,8 @@ impl Proposer<'_, '_> {
     /// Requests stay queued while the disk writes the previous entry, or if they are renewals that can
     /// wait for others.
     fn is_queue_due(&self) -> bool {
-        let waits_for_disk =
-            self.parts.log.should_batch(self.parts.node, self.now) && self.queue.bytes() < ENTRY_BYTES_MAX;
+        let waits_for_disk = self.parts.log.should_batch(self.parts.node, self.now)
+            && self.queue.bytes() < self.parts.node.thresholds().entry_bytes;
         !waits_for_disk && (self.queue.is_due(self.now) || self.removal_needs_entry())
     }
 
@@ -142,23 +135,24 @@ impl Proposer<'_, '_> {
 
     /// Proposes the queued requests that the window allows. Returns whether another entry may follow.
     fn propose_queued(&mut self, expires: bool) -> bool {
+        let entry_bytes = self.parts.node.thresholds().entry_bytes;
         if bootstrap::is_pending(self.parts.node) {
-            let announcements = self.queue.take_ahead(|body| matches!(body, Body::Announce(_)));
+            let announcements = self.queue.take_ahead(entry_bytes, |body| matches!(body, Body::Announce(_)));
             return announcements.is_empty() || self.propose_entry(announcements, 0);
         }
         while !self.queue.is_empty() {
             // Urgent requests must not keep the window closed for all others.
             let mut room = self.parts.room_in_window();
             if room == 0 && self.queue.is_only_overtaken(self.parts.node.committed()) {
-                room = FORWARDED_BYTES;
+                room = self.parts.node.thresholds().forwarded_bytes;
             }
 
             // Renewals pass a full window. Before an expiry, even large ones do.
             let mut batches = match room {
-                0 if expires => self.queue.take_ahead(moves_deadline),
-                0 if self.queue.has_urgent() => self.queue.take_ahead(is_urgent),
+                0 if expires => self.queue.take_ahead(entry_bytes, moves_deadline),
+                0 if self.queue.has_urgent() => self.queue.take_ahead(entry_bytes, is_urgent),
                 0 => Vec::new(),
-                room => self.queue.take(room.min(ENTRY_BYTES_MAX)),
+                room => self.queue.take(room.min(entry_bytes)),
             };
             if batches.is_empty() {
                 break;
@@ -205,7 +199,8 @@ impl Proposer<'_, '_> {
 
     fn propose_renewals(&mut self, leases: &[i64]) -> bool {
         let renewal = |id: &i64| Body::WriteV3(codec_v3::encode(Write::new(Command::KeepAlive(*id))));
-        leases.chunks(LEASES_PER_ENTRY).all(|leases| self.propose_own(leases.iter().map(renewal).collect()))
+        let mut chunks = leases.chunks(self.parts.node.thresholds().leases_per_entry);
+        chunks.all(|leases| self.propose_own(leases.iter().map(renewal).collect()))
     }
 
     /// Proposes requests for which no client waits.

@@ -52,7 +52,7 @@ impl Log {
     /// `recovered` is what is on disk at the start.
     pub(crate) fn new(config: &ReplicaConfig, recovered: &HardState) -> Self {
         Self {
-            writes: Writes::new(recovered),
+            writes: Writes::new(config.thresholds, recovered),
             disk: DiskLatency::new(config.tick, config.election_timeout()),
             is_commit_due: false,
             unapplied: VecDeque::new(),

@@ -21,20 +21,14 @@
 use crate::replica::effects::LogWrite;
 use crate::replica::log::latency::DiskHealth;
 use crate::replica::log::memory::size;
+use crate::replica::thresholds::Thresholds;
 use raft::eraftpb::{HardState, Message, MessageType};
 use std::collections::VecDeque;
-
-/// Size of unwritten entries, in bytes, at which a follower drops new ones. The leader sends them
-/// again.
-const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
-
-/// Maximum number of writes with held messages. Beyond that, messages are dropped as if the network
-/// had lost them.
-const HELD_MAX: usize = 16_384;
 
 /// The writes in progress.
 #[derive(Debug)]
 pub(crate) struct Writes {
+    thresholds: Thresholds,
     /// Number of the last write that was issued.
     issued: u64,
     /// Number of the last write that is on disk.
@@ -59,8 +53,9 @@ pub(crate) struct Writes {
 
 impl Writes {
     /// `recovered` is what is on disk at the start.
-    pub(crate) fn new(recovered: &HardState) -> Self {
+    pub(crate) fn new(thresholds: Thresholds, recovered: &HardState) -> Self {
         Self {
+            thresholds,
             issued: 0,
             done: 0,
             durable_term: recovered.term,
@@ -76,7 +71,7 @@ impl Writes {
     }
 
     pub(crate) fn hold(&mut self, number: u64, messages: Vec<Message>) {
-        if !messages.is_empty() && self.held.len() < HELD_MAX {
+        if !messages.is_empty() && self.held.len() < self.thresholds.held_writes {
             self.held.push_back((number, messages));
         }
     }
@@ -146,7 +141,7 @@ impl Writes {
 
     /// Whether the limit of unwritten entries is reached.
     pub(crate) fn is_full(&self) -> bool {
-        self.unwritten_bytes >= UNWRITTEN_BYTES_MAX
+        self.unwritten_bytes >= self.thresholds.unwritten_bytes
     }
 
     /// Returns false while a snapshot is being written, and while `raft` believes that unwritten
@@ -215,9 +210,9 @@ mod tests {
 
     #[test]
     fn each_write_counts_until_it_is_on_disk() {
-        let mut writes = Writes::new(&HardState::default());
+        let mut writes = Writes::new(Thresholds::DEFAULT, &HardState::default());
         for number in 1..=3 {
-            issue(&mut writes, number, UNWRITTEN_BYTES_MAX / 2);
+            issue(&mut writes, number, Thresholds::DEFAULT.unwritten_bytes / 2);
         }
         writes.presume_persisted();
         for (number, is_full, may_campaign) in [(1, true, false), (2, false, false), (3, false, true)] {
@@ -231,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_membership_change_overtakes_only_a_stuck_disk_of_a_member_that_cannot_campaign() {
-        let mut writes = Writes::new(&HardState::default());
+        let mut writes = Writes::new(Thresholds::DEFAULT, &HardState::default());
         issue(&mut writes, 1, 0);
         assert!(!writes.may_apply(1, DiskHealth::Stalled));
         writes.presume_persisted();

@@ -22,9 +22,6 @@ use raft::eraftpb::{ConfChangeV2, Message};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum number of queued changes. Further ones are dropped, and their origins send them again.
-const QUEUE_MAX: usize = 64;
-
 /// The leader's decision about a change.
 enum Decision {
     /// Propose a change of raft's configuration.
@@ -70,14 +67,14 @@ impl ChangeQueue {
     }
 
     /// Moves the membership changes of a batch to this queue.
-    pub(crate) fn take_from(&mut self, batch: &mut Batch, deadline: Duration) {
+    pub(crate) fn take_from(&mut self, node: &RaftNode, batch: &mut Batch, deadline: Duration) {
         let is_change = |request: &mut Request| matches!(request.body, Some(Body::Change(_)));
         let changes: Vec<_> = batch.requests.extract_if(.., is_change).collect();
         for request in changes {
             let is_same = |(_, waiting): &(Duration, Batch)| {
                 waiting.session == batch.session && waiting.requests[0].number == request.number
             };
-            if self.queue.len() < QUEUE_MAX && !self.queue.iter().any(is_same) {
+            if self.queue.len() < node.thresholds().queued_changes && !self.queue.iter().any(is_same) {
                 self.queue.push_back((deadline, Batch { requests: vec![request], ..*batch }));
             }
         }

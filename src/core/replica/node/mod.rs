@@ -14,25 +14,13 @@ use crate::replica::log::position::LogPosition;
 use crate::replica::state::conf_change::decode_change;
 use crate::replica::state::members::Changed;
 use crate::replica::state::{EntryOutcome, State};
+use crate::replica::thresholds::Thresholds;
 use crate::store::{Store, StoreBuilder};
 use raft::eraftpb::Entry;
 use raft::{Progress, Raft, RawNode};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-
-/// Upper bound of one append message, in bytes. A follower acknowledges only whole messages.
-pub(crate) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-
-/// Size of uncommitted entries, in bytes, at which a leader stops proposing. Its disk or its
-/// followers are too slow then, and new requests stay queued.
-pub(crate) const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
-
-/// Maximum number of unacknowledged append messages to one peer.
-const INFLIGHT_MESSAGES_MAX: usize = 256;
-
-/// Maximum size of committed entries that are applied at once, in bytes. More would delay ticks.
-const APPLY_BYTES_MAX: u64 = 4 << 20;
 
 /// The `raft::RawNode` of this member, and its replicated state.
 ///
@@ -60,12 +48,12 @@ impl RaftNode {
             election_tick: config.election_ticks,
             heartbeat_tick: 1,
             applied: state.applied.index,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
-            max_inflight_msgs: INFLIGHT_MESSAGES_MAX,
-            max_committed_size_per_ready: APPLY_BYTES_MAX,
+            max_size_per_msg: config.thresholds.message_bytes,
+            max_inflight_msgs: config.thresholds.inflight_messages,
+            max_committed_size_per_ready: config.thresholds.apply_bytes,
             // Never reached, because the leader stops earlier. Raft counts uncommitted bytes only if
             // there is a limit.
-            max_uncommitted_size: 4 * UNCOMMITTED_BYTES_MAX as u64,
+            max_uncommitted_size: 4 * Thresholds::DEFAULT.uncommitted_bytes as u64,
             check_quorum: true,
             skip_bcast_commit: true, // see `replication::commit_broadcast`
             pre_vote: true,
@@ -89,6 +77,10 @@ impl RaftNode {
 
     pub(crate) fn config(&self) -> &ReplicaConfig {
         &self.config
+    }
+
+    pub(crate) fn thresholds(&self) -> &Thresholds {
+        &self.config.thresholds
     }
 
     pub(crate) fn id(&self) -> u64 {

@@ -74,9 +74,6 @@ use std::sync::Arc;
 /// compare theirs.
 const DIGEST_EVERY: u64 = 64;
 
-/// Number of digests that are kept.
-const DIGESTS_MAX: usize = 256;
-
 /// Whether this member takes part, and the evidence for that.
 #[derive(Debug, Default)]
 pub(crate) struct Participant {
@@ -220,12 +217,13 @@ impl Participant {
     }
 
     /// Stores the applied position, and its digest if the index is a multiple of [`DIGEST_EVERY`].
-    pub(crate) fn on_applied(&mut self, state: &State) {
+    pub(crate) fn on_applied(&mut self, node: &RaftNode) {
+        let state = node.state();
         self.history.push(state.applied);
         let index = state.applied.index;
         if index.is_multiple_of(DIGEST_EVERY) {
             self.digests.push_back(StateDigest { index, digest: state.store.digest() });
-            if self.digests.len() > DIGESTS_MAX {
+            if self.digests.len() > node.thresholds().digests {
                 self.digests.pop_front();
             }
         }

@@ -24,9 +24,6 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A member has caught up if it lacks at most this many entries, or only those of half an election timeout.
-const CAUGHT_UP_ENTRIES: u64 = 128;
-
 /// The connections to the other members, and their signs of life.
 #[derive(Debug)]
 pub(crate) struct Peers {
@@ -115,7 +112,7 @@ impl Peers {
         let matched = node.matched(follower);
         self.is_recently_active(node, follower)
             && !self.is_stuck(node, follower)
-            && (matched + CAUGHT_UP_ENTRIES >= node.last_index()
+            && (matched + node.thresholds().caught_up_entries >= node.last_index()
                 || self.log_ends.front().is_some_and(|end| matched >= (*end).max(1)))
     }
 

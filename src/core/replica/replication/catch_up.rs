@@ -12,12 +12,9 @@
 use crate::replica::effects::{Effects, LogRead};
 use crate::replica::log::memory::size;
 use crate::replica::log::position::LogPosition;
-use crate::replica::node::{MESSAGE_BYTES_MAX, RaftNode};
+use crate::replica::node::RaftNode;
 use raft::ProgressState;
 use raft::eraftpb::Entry;
-
-/// No more entries are read while this many appends of about [`MESSAGE_BYTES_MAX`] are unanswered.
-const UNANSWERED_MAX: usize = 16;
 
 /// The replication to one follower that is beyond the log in memory.
 #[derive(Debug)]
@@ -59,7 +56,7 @@ impl CatchUp {
         let sent = self.sent.filter(|(position, _)| position.index == after);
         let is_overdue = |(_, tick): &(_, u64)| node.ticks() - tick >= node.election_ticks();
         let may_read = sent.as_ref().is_none_or(|sent| match progress.state {
-            ProgressState::Replicate => progress.ins.count() < UNANSWERED_MAX,
+            ProgressState::Replicate => progress.ins.count() < node.thresholds().inflight_messages_from_disk,
             _ => is_overdue(sent),
         });
         if may_read && !progress.is_paused() {
@@ -81,7 +78,7 @@ impl CatchUp {
             let mut fits = |entry: &Entry| {
                 let is_first = bytes == 0;
                 bytes += size(entry);
-                is_first || bytes <= MESSAGE_BYTES_MAX
+                is_first || bytes <= node.thresholds().message_bytes
             };
             let part: Vec<Entry> = std::iter::from_fn(|| entries.next_if(&mut fits)).collect();
             let last = part.last().map_or(after, LogPosition::of);

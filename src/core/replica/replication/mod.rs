@@ -106,7 +106,7 @@ impl Replication {
     /// Removes the entries of an outgoing append if the same ones are under way.
     pub(crate) fn shorten_repeated_probe(&mut self, node: &RaftNode, append: &mut Message) {
         if node.progress(append.to).is_some_and(|progress| progress.state == ProgressState::Probe) {
-            self.probes.shorten_copy(append);
+            self.probes.shorten_copy(append, node.thresholds().probe_bytes);
         }
     }
 

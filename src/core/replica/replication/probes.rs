@@ -7,9 +7,6 @@
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;
 
-/// Copies up to this size harm no link, in bytes.
-const SMALL_BYTES: usize = 4 << 10;
-
 /// For this many ticks after a snapshot, a rejection may be older than it. It would cause another one.
 const STALE_TICKS: u64 = 2;
 
@@ -23,10 +20,10 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    pub(crate) fn shorten_copy(&mut self, probe: &mut Message) {
+    pub(crate) fn shorten_copy(&mut self, probe: &mut Message, small_bytes: usize) {
         let bytes: usize = probe.entries.iter().map(|entry| entry.data.len()).sum();
         let position = (probe.term, probe.index);
-        if bytes > SMALL_BYTES && self.under_way.insert(probe.to, position) == Some(position) {
+        if bytes > small_bytes && self.under_way.insert(probe.to, position) == Some(position) {
             probe.entries.clear();
             // A follower does not answer an empty append with a new commit index.
             probe.commit = 0;

@@ -18,7 +18,7 @@
 
 use crate::proto::command::request::Body;
 use crate::replica::effects::Token;
-use crate::replica::requests::pending::PENDING_MAX;
+use crate::replica::thresholds::Thresholds;
 use crate::store::ClusterTime;
 use crate::store::v3::Lease;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +108,7 @@ impl Backlog {
     pub(super) fn pop(&mut self, has_room: bool, leases: usize, now: Duration) -> Option<(Token, Body)> {
         let &(due, most_urgent) = self.by_due.first()?;
         // Streams that have ended leave their keep-alives here, so the memory needs a bound.
-        let is_full = self.len() > leases.max(PENDING_MAX);
+        let is_full = self.len() > leases.max(Thresholds::DEFAULT.pending_requests);
         let (place, waiting) = if due <= now {
             self.waiting.remove_entry(&most_urgent)?
         } else if has_room || is_full {
@@ -214,8 +214,11 @@ mod tests {
 
     #[test]
     fn the_size_is_limited() {
-        let mut backlog = backlog(&vec![(90, 60); PENDING_MAX + 2]);
-        assert!(backlog.pop(false, PENDING_MAX + 2, ms(0)).is_none(), "each lease may have one");
+        let mut backlog = backlog(&vec![(90, 60); Thresholds::DEFAULT.pending_requests + 2]);
+        assert!(
+            backlog.pop(false, Thresholds::DEFAULT.pending_requests + 2, ms(0)).is_none(),
+            "each lease may have one"
+        );
         assert_eq!(take(&mut backlog, 0, ms(0)).len(), 2);
     }
 }

@@ -102,7 +102,7 @@ impl Load {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::CommandVersions;
+    use crate::replica::{CommandVersions, Thresholds};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -127,6 +127,7 @@ mod tests {
                 log_held_bytes: 0,
                 quota_bytes: 0,
                 versions: CommandVersions::default(),
+                thresholds: Thresholds::DEFAULT,
             };
             let sample = Sample { now: MS, round_trip: Some(MS * round_trip_ms), applied: 0, running };
             Self { load: Load::new(), config, sample }

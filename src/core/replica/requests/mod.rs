@@ -25,7 +25,7 @@ use crate::replica::peers::Peers;
 use crate::replica::requests::backlog::Backlog;
 use crate::replica::requests::batcher::RENEWAL_INTERVAL;
 use crate::replica::requests::load::{Load, Sample};
-use crate::replica::requests::pending::{PENDING_MAX, Pending};
+use crate::replica::requests::pending::Pending;
 use crate::replica::requests::reads::Reads;
 use crate::replica::requests::window::Window;
 use crate::replica::ttl::renewals::renewed_lease;
@@ -34,9 +34,6 @@ use prost::Message as _;
 use raft::ReadState;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// Size at which a forwarded batch ends, in bytes. The leader replicates one while the next one travels.
-pub(crate) const FORWARDED_BYTES: usize = 64 << 10;
 
 /// Of the grants that have waited for a long backlog, at most this many may run. If all of them started at
 /// once, they and their first keep-alives would delay other writes by seconds.
@@ -137,7 +134,8 @@ impl Requests {
         token: Token,
         body: Body,
     ) {
-        if self.pending.add(token, body, now, node.config().request_timeout).is_err() {
+        let is_full = self.pending.len() >= node.thresholds().pending_requests;
+        if is_full || self.pending.add(token, body, now, node.config().request_timeout).is_err() {
             effects.fail(token, Failure::Overloaded);
         }
     }
@@ -150,7 +148,7 @@ impl Requests {
         token: Token,
         readers: usize,
     ) {
-        if self.reads.len() >= PENDING_MAX {
+        if self.reads.len() >= node.thresholds().pending_requests {
             effects.fail(token, Failure::Overloaded);
         } else {
             self.reads.add(token, readers, now, node.config().request_timeout);
@@ -178,7 +176,7 @@ impl Requests {
         if status.leads {
             return Some(batch);
         }
-        effects.outgoing(status.leader).forwarded.extend(split(batch));
+        effects.outgoing(status.leader).forwarded.extend(split(batch, node.thresholds().forwarded_bytes));
         None
     }
 
@@ -330,13 +328,13 @@ impl Requests {
     }
 }
 
-/// Splits a batch into parts of about [`FORWARDED_BYTES`].
-fn split(mut batch: Batch) -> impl Iterator<Item = Batch> {
+/// Splits a batch into parts of about `part_bytes`.
+fn split(mut batch: Batch, part_bytes: usize) -> impl Iterator<Item = Batch> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let last = batch.requests.iter().position(|request| {
             bytes += request.encoded_len();
-            bytes >= FORWARDED_BYTES
+            bytes >= part_bytes
         });
         let rest = last.map_or_else(Vec::new, |last| batch.requests.split_off(last + 1));
         let requests = std::mem::replace(&mut batch.requests, rest);

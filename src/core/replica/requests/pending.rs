@@ -17,9 +17,6 @@ use crate::store::COMMAND_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum number of pending writes; far below the window of a session.
-pub(crate) const PENDING_MAX: usize = (WINDOW / 8) as usize;
-
 /// Maximum size of all pending writes together, in bytes. They must fit into one message to the
 /// leader.
 const PENDING_BYTES_MAX: usize = COMMAND_BYTES_MAX;
@@ -162,7 +159,7 @@ impl Pending {
     ) -> Result<(), Token> {
         let span = self.next_number - self.floor();
         let bytes = body.encoded_len();
-        let full = self.writes.len() >= PENDING_MAX || self.bytes + bytes > PENDING_BYTES_MAX;
+        let full = self.bytes + bytes > PENDING_BYTES_MAX;
         if (full && !self.writes.is_empty()) || span >= WINDOW - 1 {
             return Err(token);
         }

@@ -56,6 +56,7 @@ impl Hostile {
             hands_over: true,
             quota_bytes: 0,
             versions: CommandVersions::default(),
+            thresholds: Thresholds::DEFAULT,
             log_held_bytes: if seed.is_multiple_of(2) { 0 } else { 1 << 20 },
         };
         let entries = (2..6).map(|index| Entry { index, term: 1 + index / 4, ..Entry::default() }).collect();

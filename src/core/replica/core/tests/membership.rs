@@ -2,7 +2,7 @@
 
 use super::net::{LIMITS, Net, TICK, add, frame, info};
 use super::*;
-use crate::replica::leader::proposal_queue::ENTRY_BYTES_MAX;
+use crate::replica::Thresholds;
 use crate::store::{Command, Key};
 use raft::eraftpb::{HardState, Message, MessageType};
 
@@ -197,7 +197,7 @@ fn a_removed_voter_reports_the_commit_of_its_removal_when_it_refuses_a_vote() {
     let before = net.members[&stays].log_entries().last().unwrap().index;
     net.step(stays, Input::Change { token: Token(99), change: MemberChange::Remove { id: leaves } });
     // Large enough to be proposed while the disk is busy.
-    let (key, value) = (Key::parse(b"/k"), vec![b'v'; ENTRY_BYTES_MAX + 1].into());
+    let (key, value) = (Key::parse(b"/k"), vec![b'v'; Thresholds::DEFAULT.entry_bytes + 1].into());
     let command = Command::Set { key, value, dir: false, ttl: None, refresh: false };
     net.step(stays, Input::Write { token: Token(98), command });
     net.finish_one();

@@ -29,6 +29,7 @@ fn start(recovered: Recovered) -> Replica {
         request_timeout: Duration::from_secs(7),
         quota_bytes: 0,
         versions: CommandVersions::default(),
+        thresholds: Thresholds::DEFAULT,
         log_held_bytes: 32 << 20,
     };
     Replica::new(config, recovered, Duration::ZERO).unwrap()

@@ -38,6 +38,7 @@ fn start(id: u64, recovered: Recovered) -> Replica {
         log_held_bytes: 1 << 20,
         quota_bytes: 0,
         versions: CommandVersions::default(),
+        thresholds: Thresholds::DEFAULT,
     };
     Replica::new(config, recovered, NOW).unwrap()
 }
