@@ -167,6 +167,7 @@ impl Options {
             Bug::WipedMemberContinues => {
                 Self { members: 3, membership_every_ms: 1_000, restore_every_ms: 0, ..self }
             }
+            Bug::RemovedMembersCount => Self { membership_every_ms: 1_000, restore_every_ms: 0, ..self },
             Bug::FewRenewalsAtOnce => self.with_slow_network(0),
             Bug::HealthyAtOnce
             | Bug::ForwarderTrustsAddress

@@ -6,6 +6,7 @@
 //! without an answer may take effect at any later time, once or never.
 
 use crate::coverage::Coverage;
+use crate::excuses::Excuse;
 use crate::invariants::Invariants;
 use crate::network::Network;
 use crate::options::Options;
@@ -179,7 +180,7 @@ impl Clients {
             .collect()
     }
 
-    /// Checks the answer to a request.
+    /// Checks the answer to a request. Returns an excuse if it had to skip a check.
     pub fn answer(
         &mut self,
         token: Token,
@@ -188,10 +189,10 @@ impl Clients {
         network: &Network,
         invariants: &mut Invariants,
         coverage: &mut Coverage,
-    ) {
+    ) -> Option<Excuse> {
         let is_waiting = |c: &&mut Client| c.request.as_ref().is_some_and(|r| r.token == token);
-        let Some(client) = self.all.iter_mut().find(is_waiting) else { return };
-        let Some(Request { since, paused, observed, operation, .. }) = client.request.take() else { return };
+        let client = self.all.iter_mut().find(is_waiting)?;
+        let Request { since, paused, observed, operation, .. } = client.request.take()?;
         let took = now - since;
         assert!(took <= ANSWER_MS_MAX + paused + self.queue_ms, "the answer took {took} ms");
         match (operation, outcome) {
@@ -254,14 +255,17 @@ impl Clients {
                 // A member reports such a refusal only if it sent the write once. It does not
                 // expect that the network duplicates messages, so another copy may still be
                 // applied.
-                let duplicated = refused_by_leader && network.was_duplicated(&value);
-                if !value.is_empty() && !duplicated {
+                if !value.is_empty() {
+                    if refused_by_leader && network.was_duplicated(&value) {
+                        return Some(Excuse::RefusedCopy);
+                    }
                     invariants.exactly_once.refused(value);
                 }
             }
             (Operation::Read, Outcome::Failed(_)) => {}
             (operation, _) => panic!("wrong type of answer to {operation:?}"),
         }
+        None
     }
 
     /// Ends a request without a check of its answer.

@@ -1,4 +1,5 @@
 //! The simulated v3 clients. They use the shared keys of the v2 clients, and a flat key beside each.
+//! In some seeds, they also write and delete hundreds of other keys at once.
 
 use crate::coverage::Coverage;
 use crate::invariants::Invariants;
@@ -30,6 +31,7 @@ pub struct ClientV3 {
     lease: i64,
     /// The `mod_revision` of each shared key, as it saw it last.
     seen: [i64; 3],
+    has_bulk: bool,
 }
 
 fn shared() -> KeyRange {
@@ -40,15 +42,29 @@ fn shared_key(number: usize) -> Bytes {
     format!("/shared/{number}").into()
 }
 
+/// The name of a key below a prefix. Some names are too long to be stored within a node.
+fn bulk_key(prefix: &str, number: u32) -> Bytes {
+    let padding = if number.is_multiple_of(100) { 200 } else { 0 };
+    format!("{prefix}{}/{number:04}{}", number % 3, "-".repeat(padding)).into()
+}
+
 impl ClientV3 {
+    pub fn new(has_bulk: bool) -> Self {
+        Self { has_bulk, ..Self::default() }
+    }
+
     pub fn next_command(
         &mut self,
         token: Token,
         rng: &mut ChaCha8Rng,
         invariants: &mut Invariants,
     ) -> Option<Command> {
+        if self.has_bulk && rng.random_range(0..3) == 0 {
+            return Some(Command::Txn(self.bulk(token, rng, invariants)));
+        }
+        let kept = if self.has_bulk { 200 } else { 30 };
         Some(match rng.random_range(0..30) {
-            0 => Command::Compact(invariants.revisions.last - rng.random_range(0..30)),
+            0 => Command::Compact(invariants.revisions.last - rng.random_range(0..kept)),
             1 => Command::Txn(Txn::of(Op::Delete(shared()))),
             2..10 if self.lease == 0 => {
                 Command::Grant { id: token.0.cast_signed(), ttl: rng.random_range(1..4) }
@@ -65,6 +81,26 @@ impl ClientV3 {
             }
             _ => return None,
         })
+    }
+
+    /// Writes or deletes many keys, which are either files or flat keys.
+    fn bulk(&self, token: Token, rng: &mut ChaCha8Rng, invariants: &mut Invariants) -> Txn {
+        let prefix = ["/bulk/", "bulk/"][rng.random_range(0..2)];
+        let count = match rng.random_range(0..24) {
+            0 => return Txn::of(Op::Delete(KeyRange::prefix(prefix.into()))),
+            1..3 => return Txn::of(Op::Delete(KeyRange::prefix(format!("{prefix}1/").into()))),
+            3..6 => 1_100,
+            _ => rng.random_range(1..300),
+        };
+        let long = Bytes::from(format!("v3-{:600x}", token.0));
+        invariants.exactly_once.requested(long.clone());
+        let (first, lease) =
+            (rng.random_range(0..=1_100 - count), [0, 0, self.lease][rng.random_range(0..3)]);
+        let put = |number| {
+            let value = if number == first { long.clone() } else { Bytes::new() };
+            Op::Put(Put { key: bulk_key(prefix, number), value, lease, ..Put::default() })
+        };
+        Txn { success: (first..first + count).map(put).collect(), ..Txn::default() }
     }
 
     /// Writes two keys if the first one has not changed, and reads all.

@@ -1,4 +1,5 @@
-//! Counts the events of a run, so that a test can check that each kind of fault occurred.
+//! Counts the events of a run, so that a test can check that each kind of fault occurred, and that each
+//! safety condition had something to decide.
 
 use crate::options::Scenario;
 use std::collections::BTreeMap;
@@ -44,8 +45,6 @@ const REQUIRED_WITH_ERRORS: &[&str] = &[
     "recoveries in a partition",
     "recoveries interrupted",
     "recoveries on two machines at once",
-    "recoveries refused: a leader",
-    "recoveries refused: a newer log",
     "restarts with a left-over flag",
 ];
 
@@ -82,7 +81,6 @@ const REQUIRED: &[&str] = &[
     "histories cleared",
     "install torn",
     "installs",
-    "keep-alives acknowledged early",
     "leadership transfers",
     "log reads",
     "log reads failed",
@@ -115,7 +113,6 @@ const REQUIRED: &[&str] = &[
     "refused: not supported by all members",
     "removals right after a death",
     "requests lost in a crash",
-    "requests twice in the log",
     "runs that end with a recovery",
     "services lost in a partition",
     "services lost with a dead or paused member",
@@ -150,6 +147,70 @@ const REQUIRED_WITH_SHORT_MEMORY: &[&str] = &[
     "without keys: process ended",
 ];
 
+/// The situations in which a safety condition decides, with a scenario in which they are frequent. None of them
+/// may be `RARE`, so every `cargo test` requires them.
+const CONDITIONS: &[(Scenario, &[&str])] = &[
+    (
+        Scenario::Faults,
+        &[
+            // Reads.
+            "read indexes without a heartbeat",
+            "reads at a deposed leader",
+            "reads at a member that lacks a committed entry",
+            "reads before a leader's first commit",
+            // Durability.
+            "appends of a deposed leader",
+            "appends that replace stored entries",
+            "commits that a voter lacks",
+            "commits that the leader's disk lacks",
+            "entries applied before their fsync",
+            "heartbeats during an fsync",
+            "membership changes applied before their fsync",
+            "stored commit indexes before a membership change",
+            // Votes.
+            "candidates with an older log",
+            "second candidates in a term",
+            // Writes that are applied at most once, and protected from another bootstrap.
+            "requests twice in the log",
+            "writes before the bootstrap is complete",
+            // Expiry.
+            "expiries after a restart of the TTL",
+            "keep-alives acknowledged early",
+            "votes with an open note",
+            // The history of revisions.
+            "v3 reads of hundreds of keys",
+            "v3 watches behind thousands of events",
+            // Membership.
+            "changes with a voter that missed the roll call",
+            // The parts of a saved state.
+            "saved: flat keys",
+            "saved: leases with an owner",
+            "saved: quotas",
+            "saved: rate limits",
+            "saved: removed members",
+            "saved: restarted TTLs",
+            "saved: restarted leases",
+            "saved: roles with ranges",
+            "saved: tokens",
+            "saved: users, authentication off",
+            "saved: users, authentication on",
+        ],
+    ),
+    (Scenario::Restored, &["candidates that ask a restored member"]),
+    (
+        Scenario::Errors,
+        &[
+            "changes with a voter that missed the roll call",
+            "disputes that only an unlisted member shows",
+            "recoveries refused: a leader",
+            "recoveries refused: a newer log",
+            "saved: recoveries",
+            "saved: self-healing",
+            "saved: standbys",
+        ],
+    ),
+];
+
 /// Required events that a quarter of those seeds can miss by chance.
 const RARE: &[&str] = &[
     "alarms: a peer with a new history",
@@ -177,29 +238,41 @@ const RARE: &[&str] = &[
 ];
 
 #[derive(Clone, Debug, Default)]
-pub struct Coverage(BTreeMap<&'static str, u64>);
+pub struct Coverage {
+    counts: BTreeMap<&'static str, u64>,
+    /// In a sum of runs: the number of seeds in which each event occurred.
+    seeds: BTreeMap<&'static str, u64>,
+}
 
 impl Coverage {
     pub fn note(&mut self, name: &'static str) {
         self.note_many(name, 1);
     }
 
+    pub fn note_if(&mut self, has_occurred: bool, name: &'static str) {
+        if has_occurred {
+            self.note(name);
+        }
+    }
+
     pub fn note_many(&mut self, name: &'static str, count: u64) {
-        *self.0.entry(name).or_default() += count;
+        *self.counts.entry(name).or_default() += count;
     }
 
     pub fn count(&self, name: &str) -> u64 {
-        self.0.get(name).copied().unwrap_or(0)
+        self.counts.get(name).copied().unwrap_or(0)
     }
 
     /// Records the maximum of a value.
     pub fn note_max(&mut self, name: &'static str, value: u64) {
-        let known = self.0.entry(name).or_default();
+        let known = self.counts.entry(name).or_default();
         *known = value.max(*known);
     }
 
+    /// Adds the events of one seed.
     pub fn add(&mut self, other: &Self) {
-        for (name, count) in &other.0 {
+        for (name, count) in &other.counts {
+            *self.seeds.entry(name).or_default() += u64::from(*count > 0);
             if name.starts_with("max ") {
                 self.note_max(name, *count);
             } else {
@@ -219,12 +292,16 @@ impl Coverage {
             _ => &[],
         };
         let expected = required.iter().copied().filter(|name| has_all_seeds || !RARE.contains(name));
-        expected.filter(|name| self.count(name) == 0).collect()
+        let conditions = CONDITIONS.iter().filter(|(of, _)| *of == scenario).flat_map(|(_, names)| *names);
+        expected.chain(conditions.copied()).filter(|name| self.count(name) == 0).collect()
     }
 }
 
 impl std::fmt::Display for Coverage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|(name, count)| writeln!(f, "{count:>10}  {name}"))
+        self.counts.iter().try_for_each(|(name, count)| {
+            let seeds = self.seeds.get(name).copied().unwrap_or(u64::from(*count > 0));
+            writeln!(f, "{count:>10} in {seeds:>5} seeds  {name}")
+        })
     }
 }

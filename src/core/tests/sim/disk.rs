@@ -25,6 +25,12 @@ pub enum Job {
     Compact(LogPosition),
 }
 
+impl Job {
+    pub fn installs(&self) -> bool {
+        matches!(self, Self::Write(write) if write.install.is_some())
+    }
+}
+
 /// A copy of a disk, like the snapshot of a virtual machine.
 #[derive(Clone)]
 pub struct Copy {

@@ -1,6 +1,6 @@
 //! All cases in which the simulation skips or relaxes a check, and how often each may occur.
 //!
-//! A check calls `World::excuse` only if it would otherwise fail. The first three excuses skip a
+//! A check calls `World::excuse` only if it would otherwise fail. The excuses of the first group skip a
 //! check, so they count whenever they apply.
 
 use crate::options::Scenario::{self, Errors, Faults, Fleet, Group, Overload, Restored, ShortMemory, Sick};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Declares each excuse with its reason, and its limit in percent of the seeds of a scenario. The
-/// limit of the other scenarios is 0.
+/// limit of the other scenarios is 0. A limit of 100 means that the scenario exists to cause this case.
 macro_rules! excuses {
     ($($name:ident: $reason:literal, [$($scenario:ident $percent:literal),*];)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +39,32 @@ excuses! {
     // Checks that are skipped.
     SecondHistory: "An accident may have begun a second history. The invariants of Raft no longer apply.",
         [Faults 25, Restored 25, ShortMemory 30];
+    OperatorBeganHistory: "The operator has recovered a member, or bootstrapped again. The invariants of Raft no longer apply.",
+        [Faults 8, Restored 11, ShortMemory 8, Fleet 12, Errors 100];
     WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
         [Faults 25, Restored 25, ShortMemory 30];
-    UnclearMajority: "The voters may change, or one is lost or must wait. The phase with a healed majority is skipped.",
+    UnclearMajority: "The voters may change, or one must wait. The phase with a healed majority moves to the end of the run.",
         [Faults 68, Restored 65, ShortMemory 85, Fleet 60];
+    NoMajorityAtEnd: "The same holds after the cluster has converged, so that phase is skipped.",
+        [Faults 8, Restored 11, ShortMemory 8, Fleet 16];
+    RefusedCopy: "The leader has refused a write that the network has duplicated. The other copy may be applied.",
+        [Faults 2, Restored 2, ShortMemory 2, Fleet 2];
+
+    // What a client may lose, see `world::bootstrap`, `world::services` and `world::ledger`.
+    OlderBootstrap: "A member with an older binary took part in the bootstrap. Writes are not protected from another one.",
+        [Faults 26, Restored 26, ShortMemory 26];
+    HeartbeatsLost: "A service expires, because the network has lost or delayed requests of its member.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
+    ServiceOfLiar: "A service expires, because its member has lied, and the leader has stopped talking to it.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
+    WriteOfOtherHistory: "The remaining cluster lacks a write that was acknowledged before a recovery, or by another cluster.",
+        [Errors 70];
+    LastCopyDestroyed: "The last copy of such a write was on a machine that the operator has lost or emptied.",
+        [Errors 65];
+
+    // What a restored member has forgotten, see `invariants::promises`.
+    RestoredCandidate: "Late pre-votes make a restored member campaign in a term in which it has voted. It must not win.",
+        [Faults 1, Restored 1, ShortMemory 1];
 
     // The effects of a lie, see `world::lies`.
     SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
@@ -79,6 +101,8 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     RivalUnknown: "Two members were recovered, and an old member knows only one. It waits until the other one is stopped.",
         [Errors 1];
+    LostVotersUnaware: "Lost voters reach no member of the recovered cluster. They do not give way, and may elect a leader.",
+        [Errors 2];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
         [Errors 1];
 
@@ -113,7 +137,11 @@ excuses! {
         [Sick 15];
     LastingBacklog: "Near their limit, the members carry the load again, but keep-alives still wait after a minute.",
         [Overload 17];
-    BusyMember: "Leases take all the time of a member. A write takes two seconds, or the leader hands over.",
+    LeasesRefused: "Near its limit, a flooded member grants no lease for 7 s, the timeout of a request.",
+        [Overload 10];
+    BusyLeader: "Leases take 90 % of the leader's time, and it hands over because it answers late.",
+        [Overload 17];
+    BusyMember: "New leases take 90 % of the time of a member or its leader. A write takes two seconds.",
         [Overload 17];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
@@ -176,9 +204,12 @@ impl Tally {
         }
     }
 
-    /// The excuses whose limit would hold even if each of so many seeds needed them.
+    /// The excuses whose limit is below 100 %, but would hold even if each of so many seeds needed them.
     pub fn unreachable_limits(scenario: Scenario, seeds: u32) -> Vec<Excuse> {
-        let always_holds = |excuse: &Excuse| seeds_max(seeds, excuse.percent_max(scenario)) >= seeds;
+        let always_holds = |excuse: &Excuse| {
+            let percent = excuse.percent_max(scenario);
+            percent < 100 && seeds_max(seeds, percent) >= seeds
+        };
         Excuses::ALL.iter().filter(always_holds).collect()
     }
 
@@ -208,6 +239,10 @@ impl fmt::Display for Tally {
 /// Each change of the traces draws a new sample, and a small one can exceed the limit by chance. So
 /// this returns the count that chance exceeds in less than one run in a thousand.
 fn seeds_max(seeds: u32, percent: u32) -> u32 {
+    if percent == 100 {
+        return seeds;
+    }
+
     // The binomial distribution, in logarithms because its first terms are tiny in a long run.
     let share = f64::from(percent) / 100.0;
     let (mut exactly, mut at_most) = (f64::from(seeds) * (1.0 - share).ln(), 0.0);

@@ -85,8 +85,9 @@ fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
     }
     if errors.is_none() {
         world.heal_and_converge();
-        world.reduce_fleet_to_majority();
+        world.reduce_to_majority();
     }
+    world.save_restored_state();
     let excuses = world.excuses();
     (world.trace_hash(), world.coverage(), excuses)
 }

@@ -35,6 +35,8 @@ pub struct Member {
     pub paused_until: u64,
     /// The work that has not paused the member yet, see `world::overload`.
     pub work_micros: u64,
+    /// When each pause for its work began, and its length.
+    pub work: Vec<(u64, u64)>,
     pub down_until: u64,
     pub crash_at: Option<u64>,
     /// Requests of clients that arrived while the process was paused.
@@ -46,6 +48,7 @@ pub struct Member {
     pub load_at: u64,
     /// Until then, the member takes entries only for a part of each second.
     pub holds_until: u64,
+    pub has_held_entries: bool,
     /// The membership after the last step.
     pub membership: ConfState,
     /// Identifies the data directory.
@@ -71,6 +74,8 @@ pub struct Member {
     pub has_flag: bool,
     /// The process restarts for `quorate recover`.
     pub must_recover: Option<Survivors>,
+    /// The recoveries whose dispute a report has shown to this process, together with a proof.
+    pub shown_disputes: BTreeSet<u64>,
     /// An older copy of the disk.
     pub copy: Option<Copy>,
     /// The disk was restored from `copy`, and still lacks entries that the member acknowledged.
@@ -100,6 +105,7 @@ impl Member {
             wake_at: None,
             paused_until: 0,
             work_micros: 0,
+            work: vec![],
             down_until: 0,
             crash_at: None,
             inputs: vec![],
@@ -107,6 +113,7 @@ impl Member {
             snapshots: VecDeque::new(),
             load_at: 0,
             holds_until: 0,
+            has_held_entries: false,
             membership: ConfState::default(),
             incarnation: id,
             announced: false,
@@ -120,6 +127,7 @@ impl Member {
             upgraded: true,
             has_flag: false,
             must_recover: None,
+            shown_disputes: BTreeSet::new(),
             copy: None,
             restored: false,
             stopped: false,

@@ -2,8 +2,10 @@
 //! because some bugs only show without the other faults (swarm testing).
 
 use crate::bugs::Bug;
+use quorate_core::replica::Thresholds;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use std::ops::RangeInclusive;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -16,6 +18,13 @@ pub struct Options {
     pub checkpoint_every: u64,
     /// Maximum number of events in the history.
     pub history: usize,
+    /// Maximum size of these events.
+    pub history_bytes: usize,
+    pub thresholds: Thresholds,
+    /// The v3 clients also write and delete hundreds of keys at once, which crosses the thresholds of the store.
+    pub has_bulk: bool,
+    /// Average time between two changes of users, roles, tokens or rate limits; 0 means never.
+    pub users_every_ms: u64,
 
     pub loss_percent: u32,
     pub duplicate_percent: u32,
@@ -111,7 +120,7 @@ pub struct Options {
 }
 
 /// The tests that run many seeds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     Faults,
     Restored,
@@ -158,11 +167,17 @@ pub enum Error {
     RecoversMinority,
     LeavesFlag,
     EmptiesList,
+    MissesRecovery,
 }
 
 impl Error {
-    pub const ALL: [Self; 4] =
-        [Self::LosesQuorum, Self::RecoversMinority, Self::LeavesFlag, Self::EmptiesList];
+    pub const ALL: [Self; 5] = [
+        Self::LosesQuorum,
+        Self::RecoversMinority,
+        Self::LeavesFlag,
+        Self::EmptiesList,
+        Self::MissesRecovery,
+    ];
 }
 
 /// How a scaling group replaces its machines.
@@ -190,11 +205,39 @@ pub enum Signal {
     Systemd,
 }
 
+/// Shrinks about a third of the thresholds, so that the usual workload crosses them. A request has about 40 bytes.
+fn shrunken_thresholds(seed: u64) -> Thresholds {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x5a11_0000);
+    let mut pick = |usual: usize, small: RangeInclusive<usize>| {
+        if rng.random_range(0..3) == 0 { rng.random_range(small) } else { usual }
+    };
+    let usual = Thresholds::DEFAULT;
+    Thresholds {
+        pending_requests: pick(usual.pending_requests, 4..=30),
+        forwarded_bytes: pick(usual.forwarded_bytes, 1..=100),
+        queue_bytes: pick(usual.queue_bytes, 500..=3_000),
+        queued_changes: pick(usual.queued_changes, 1..=2),
+        entry_bytes: pick(usual.entry_bytes, 1..=200),
+        expiries_per_entry: pick(usual.expiries_per_entry as usize, 1..=3) as u32,
+        leases_per_entry: pick(usual.leases_per_entry, 1..=2),
+        uncommitted_bytes: pick(usual.uncommitted_bytes, 300..=3_000),
+        message_bytes: pick(usual.message_bytes as usize, 1..=1_000) as u64,
+        inflight_messages: pick(usual.inflight_messages, 2..=16),
+        inflight_messages_from_disk: pick(usual.inflight_messages_from_disk, 1..=2),
+        probe_bytes: pick(usual.probe_bytes, 1..=200),
+        caught_up_entries: pick(usual.caught_up_entries as usize, 1..=8) as u64,
+        unwritten_bytes: pick(usual.unwritten_bytes as usize, 300..=3_000) as u64,
+        held_writes: pick(usual.held_writes, 2..=16),
+        apply_bytes: pick(usual.apply_bytes as usize, 1..=500) as u64,
+        digests: pick(usual.digests, 1..=2),
+    }
+}
+
 impl Options {
     pub fn from_seed(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x0907_1045);
         let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
-        Self {
+        let options = Self {
             members: pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6, 7]),
             clients: pick(&[1, 4, 10]) as usize,
             think_ms: pick(&[20, 200, 200, 1_000]),
@@ -233,6 +276,10 @@ impl Options {
             read_failure_percent: pick(&[0, 0, 10]) as u32,
             shortage_every_ms: pick(&[0, 0, 0, 10_000]),
             has_older_followers: pick(&[0, 0, 1]) == 1,
+            history_bytes: pick(&[500, 1 << 20, 1 << 20]) as usize,
+            users_every_ms: pick(&[0, 1_000]),
+            has_bulk: pick(&[0, 0, 0, 1]) == 1,
+            thresholds: if pick(&[0, 1]) == 1 { shrunken_thresholds(seed) } else { Thresholds::DEFAULT },
             load_ms: 0,
             hold_every_ms: 0,
             replace_every_ms: 0,
@@ -249,14 +296,23 @@ impl Options {
             work_micros: 0,
             bug: None,
             black_box: false,
-        }
+        };
+        // Frequent checkpoints of many keys would take too long.
+        Self { has_bulk: options.has_bulk && options.checkpoint_every >= 100, ..options }
     }
 
     /// Restores machines from copies as often as possible, also in clusters of two and three members,
     /// where a restored member is soon needed for a quorum.
     pub fn with_restored_machines(self, seed: u64) -> Self {
-        let members = [2, 3, 5][(seed % 3) as usize];
-        Self { members, checkpoint_every: 5, membership_every_ms: 0, restore_every_ms: 300, ..self }
+        let members = [2, 3, 5, 2, 3, 4][(seed % 6) as usize];
+        Self {
+            members,
+            checkpoint_every: 5,
+            membership_every_ms: 0,
+            restore_every_ms: 300,
+            has_bulk: false,
+            ..self
+        }
     }
 
     /// Members are short of memory, and often need snapshots.
@@ -272,6 +328,7 @@ impl Options {
             membership_every_ms: pick(&[0, 1_000, 1_000]),
             load_ms: pick(&[300, 3_000, 8_000]),
             hold_every_ms: pick(&[0, 3_000, 15_000]),
+            has_bulk: false,
             ..self
         }
     }
@@ -282,13 +339,15 @@ impl Options {
         let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0xf1ee_7000);
         let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
         Self {
-            members: pick(&[1, 2, 3, 3, 3, 3, 3, 5]),
+            members: pick(&[1, 2, 3, 3, 3, 3, 4, 5]),
             replace_every_ms: pick(&[300, 800, 2_000]),
             vote_delay_ms: pick(&[1_000, 1_000, 3_000]),
             remove_delay_ms: pick(&[2_000, 5_000, 10_000]),
             members_max: pick(&[4, 6, 16, 16]),
             has_operator: pick(&[0, 1]) == 1,
             has_peers: true,
+            // With users, a newcomer would need a certificate.
+            users_every_ms: 0,
             membership_every_ms: 0,
             accident_every_ms: 0,
             restore_every_ms: 0,
@@ -298,14 +357,16 @@ impl Options {
     }
 
     /// A fleet for `world::errors`. Its network and disks are fast enough for it to form before the first error.
-    /// Any 24 seeds in a row have all circumstances.
+    /// Any 30 seeds in a row have all circumstances.
     pub fn with_errors(self, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0xe440_4500);
         let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
-        let (has_list, is_calm) = (seed / 4 % 2 == 1, seed.is_multiple_of(3));
+        let (first, is_calm) = (Error::ALL[(seed % 5) as usize], seed.is_multiple_of(3));
+        // A list would not lead the returning member to a stranger.
+        let has_list = seed % 2 == 1 && !matches!(first, Error::MissesRecovery);
         let unless_calm = |value: u32| if is_calm { 0 } else { value };
         Self {
-            errors: Some(Errors { has_list, is_calm, first: Error::ALL[(seed % 4) as usize] }),
+            errors: Some(Errors { has_list, is_calm, first }),
             has_peers: !has_list,
             replace_every_ms: pick(&[2_000, 8_000]),
             v3_clients: 0,
@@ -354,10 +415,12 @@ impl Options {
         }
     }
 
-    /// A cluster in good order with the default timeouts, for `world::sickness`.
+    /// A cluster in good order with the default timeouts and thresholds, for `world::sickness`.
     pub fn with_sicknesses(self) -> Self {
         Self {
-            members: if self.members < 5 { 3 } else { 5 },
+            members: self.members.clamp(3, 5),
+            thresholds: Thresholds::DEFAULT,
+            has_bulk: false,
             clients: 2,
             think_ms: 200,
             election_ticks: 10,
@@ -390,9 +453,9 @@ impl Options {
         }
     }
 
-    /// Three such members, for `world::overload`.
+    /// The same members, for `world::overload`.
     pub fn with_overload(self) -> Self {
-        Self { members: 3, overload: true, network: None, ..self.with_slow_network(0) }
+        Self { overload: true, network: None, ..self.with_slow_network(0) }
     }
 
     /// Lets accidents happen in each run.

@@ -2,7 +2,9 @@
 
 mod accidents;
 mod aftermath;
+mod bootstrap;
 mod byzantine;
+mod conditions;
 mod convergence;
 mod discovery;
 mod disks;
@@ -31,6 +33,7 @@ mod services;
 mod sickness;
 mod slow_network;
 mod stalls;
+mod users;
 mod v3;
 mod votes;
 
@@ -122,7 +125,7 @@ impl World {
         let members: Vec<Member> = (1..=options.members)
             .map(|id| {
                 let rate = rng.random_range(1_000 - drift..=1_000 + drift);
-                let state = v3::loaded_by(&options, id, state.clone());
+                let state = v3::loaded_by(&options, id, &state);
                 let mut member = Member::new(id, Disk::founding(&state, options.bug), rate);
                 member.upgraded = !options.upgrades;
                 member
@@ -171,6 +174,8 @@ impl World {
         self.coverage.note_many("expiries after a restart of the TTL", self.invariants.ttl.restarted);
         self.coverage.note_max("max ms that an expiry was late", self.invariants.ttl.latest_ms);
         self.coverage.note_many("keep-alives acknowledged early", self.invariants.confirmations.early_acks);
+        self.coverage
+            .note_many("read indexes without a heartbeat", self.invariants.confirmations.short_reads);
         self.coverage.note_many("simulated ms", self.now);
         self.coverage
     }
@@ -248,6 +253,8 @@ impl World {
     }
 
     fn input(&mut self, at: usize, input: Input) {
+        self.count_input(at, &input);
+        self.note_disputes(at, &input);
         let member = &mut self.members[at];
         let now = member.clock.read(self.now);
         if let Some(replica) = &mut member.replica {
@@ -284,7 +291,7 @@ impl World {
                 Wire::Unreachable => Input::Unreachable { peer: from },
                 Wire::PortClosed => Input::PortClosed { peer: from },
                 Wire::Snapshot(message, state) if !lost && self.options.load_ms > 0 => {
-                    self.queue_snapshot(at, message, Box::new(v3::loaded_by(&self.options, to, *state)));
+                    self.queue_snapshot(at, message, Box::new(v3::loaded_by(&self.options, to, &state)));
                     continue;
                 }
                 Wire::Snapshot(message, state) => {
@@ -293,7 +300,7 @@ impl World {
                     if lost {
                         continue;
                     }
-                    Input::Snapshot { message, state: Box::new(v3::loaded_by(&self.options, to, *state)) }
+                    Input::Snapshot { message, state: Box::new(v3::loaded_by(&self.options, to, &state)) }
                 }
                 Wire::Hello
                 | Wire::ReportRequest
@@ -374,7 +381,7 @@ impl World {
 }
 
 fn history_limits(options: &Options) -> HistoryLimits {
-    HistoryLimits { events: options.history, bytes: 1 << 20, v3_bytes: 1 << 20 }
+    HistoryLimits { events: options.history, bytes: options.history_bytes, v3_bytes: 1 << 20 }
 }
 
 /// Maximum time after its deadline at which a key may expire, with the usual delays and elections.

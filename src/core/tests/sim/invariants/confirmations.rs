@@ -56,6 +56,8 @@ pub struct Confirmations {
     keep_alives: BTreeMap<Token, (Start, i64)>,
     /// Number of keep-alives that were acknowledged before their commit.
     pub early_acks: u64,
+    /// Number of read indexes for which no follower had answered a heartbeat.
+    pub short_reads: u64,
 }
 
 impl Confirmations {
@@ -119,6 +121,8 @@ impl Confirmations {
                         start.committed
                     );
                     self.check_read_quorum(start, message.term, message.to);
+                    let mut responses = self.heartbeat_responses.range((message.term, 0)..);
+                    self.short_reads += u64::from(responses.all(|(_, at)| *at < start.at));
                 }
                 _ => {}
             }

@@ -17,7 +17,9 @@ pub mod monotonic;
 pub mod promises;
 pub mod range_watches;
 pub mod revisions;
+pub mod roll_calls;
 pub mod same_state;
+pub mod saved;
 pub mod stored;
 pub mod ttl;
 pub mod watches;
@@ -35,6 +37,7 @@ use membership::Membership;
 use monotonic::Monotonic;
 use promises::Promises;
 use revisions::Revisions;
+use roll_calls::RollCalls;
 use same_state::SameState;
 use ttl::TimesToLive;
 
@@ -55,6 +58,7 @@ pub struct Invariants {
     pub confirmations: Confirmations,
     pub promises: Promises,
     pub membership: Membership,
+    pub roll_calls: RollCalls,
     pub monotonic: Monotonic,
     pub abandoned: Abandoned,
 }
@@ -76,6 +80,7 @@ impl Invariants {
             confirmations: Confirmations::default(),
             promises: Promises::default(),
             membership: Membership::default(),
+            roll_calls: RollCalls::default(),
             monotonic: Monotonic::default(),
             abandoned: Abandoned::default(),
         }

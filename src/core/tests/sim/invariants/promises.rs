@@ -4,7 +4,7 @@
 //! After a member has confirmed a note of early acknowledgements, each of its votes contains that
 //! note or a newer report, also after crashes.
 
-use crate::disk::Disk;
+use crate::member::Member;
 use quorate_core::proto::peer::signal::Kind;
 use quorate_core::replica::Outgoing;
 use raft::eraftpb::{Message, MessageType};
@@ -20,10 +20,15 @@ pub struct Promises {
 }
 
 impl Promises {
-    /// Call when a member sends a frame.
-    pub fn sent(&mut self, frame: &Outgoing, incarnation: u64, disk: &Disk) {
+    /// Call when a member sends a frame. Returns whether a restored member campaigns although it has voted.
+    pub fn sent(&mut self, frame: &Outgoing, member: &Member) -> bool {
+        let (incarnation, disk, mut has_forgotten_vote) = (member.incarnation, &member.disk, false);
         for message in &frame.messages {
-            self.check_message(message, incarnation, disk);
+            if !self.check_message(message, member) {
+                let campaigns = message.get_msg_type() == MessageType::MsgRequestVote;
+                assert!(campaigns && member.restored, "two votes in term {}", message.term);
+                has_forgotten_vote = true;
+            }
         }
         for signal in &frame.signals {
             if let Some(Kind::Pong(pong)) = &signal.kind
@@ -34,6 +39,7 @@ impl Promises {
                 *newest = (pong.noted_term, pong.sent_micros).max(*newest);
             }
         }
+        has_forgotten_vote
     }
 
     fn check_note(&self, vote: &Message, incarnation: u64) {
@@ -44,7 +50,9 @@ impl Promises {
         assert!(is_kept, "the vote of member {} lacks the note {noted:?}", vote.from);
     }
 
-    fn check_message(&mut self, message: &Message, incarnation: u64, disk: &Disk) {
+    /// Returns false for a second vote in a term.
+    fn check_message(&mut self, message: &Message, member: &Member) -> bool {
+        let (incarnation, disk) = (member.incarnation, &member.disk);
         let hard_state = disk.hard_state();
         let voted_for = match message.get_msg_type() {
             MessageType::MsgAppendResponse if !message.reject => {
@@ -55,19 +63,18 @@ impl Promises {
                     "acknowledged entry {}, but the disk ends at {last}",
                     message.index
                 );
-                return;
+                return true;
             }
             MessageType::MsgRequestVoteResponse if !message.reject => {
                 self.check_note(message, incarnation);
                 message.to
             }
             MessageType::MsgRequestVote => message.from,
-            _ => return,
+            _ => return true,
         };
         let durable = hard_state.term > message.term
             || (hard_state.term == message.term && hard_state.vote == voted_for);
         assert!(durable, "the vote in term {} is not on disk: {hard_state:?}", message.term);
-        let before = self.votes.insert((incarnation, message.term), voted_for);
-        assert!(before.is_none_or(|before| before == voted_for), "two votes in term {}", message.term);
+        *self.votes.entry((incarnation, message.term)).or_insert(voted_for) == voted_for
     }
 }

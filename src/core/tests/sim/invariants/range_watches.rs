@@ -26,6 +26,13 @@ impl RangeWatcher {
         Self { at: None, hub: WatchHub::default(), stream: StreamId::default(), watches }
     }
 
+    /// Checks that a new watch gets all events from the revision `first` on.
+    pub fn catch_up(store: &Store, keys: KeyRange, first: i64, known: &Revisions) {
+        let mut watcher = Self { watches: [(0, (keys, first))].into(), ..Self::new() };
+        watcher.connect(store);
+        watcher.read(store, usize::MAX, |_| {}, known, &mut Coverage::default());
+    }
+
     pub fn connect(&mut self, store: &Store) {
         self.hub.close(self.stream);
         self.stream = self.hub.open();

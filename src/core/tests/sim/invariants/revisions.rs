@@ -4,7 +4,7 @@
 //! result of each v3 read, comparison and watch.
 
 use bytes::Bytes;
-use quorate_core::store::v3::{Event, KeyRange, Revision};
+use quorate_core::store::v3::{Event, KeyRange, Range, RangeResult, Revision, SortBy};
 use quorate_core::store::{Node, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,6 +52,8 @@ pub fn change(event: Event<'_>) -> Change {
 pub struct Revisions {
     /// 0 until v3 has started.
     pub last: i64,
+    /// The revision at which v3 has started.
+    pub first: i64,
     changes: Vec<Change>,
     versions: BTreeMap<Bytes, BTreeMap<i64, Option<Pair>>>,
 }
@@ -77,6 +79,7 @@ impl Revisions {
     /// Takes over the keys that existed when v3 started.
     fn start(&mut self, store: &Store, revisions: &[Arc<Revision>]) {
         self.last = revisions.first().map_or(store.revision(), |first| first.number - 1);
+        self.first = self.last;
         let all = KeyRange::all();
         let replaced =
             revisions.iter().flat_map(|revision| revision.all_events()).filter_map(|event| event.before);
@@ -105,13 +108,38 @@ impl Revisions {
 
     /// Checks the keys that a client has got for a range at a revision.
     pub fn read(&self, keys: &KeyRange, revision: i64, found: &[Node]) {
+        assert_eq!(
+            found.iter().map(pair).collect::<Vec<_>>(),
+            self.pairs(keys, revision),
+            "{keys:?} at {revision}"
+        );
+    }
+
+    /// The same for a range with a limit, in the order of the keys or of their creation.
+    pub fn check_range(&self, range: &Range, found: &RangeResult) {
+        let mut expected = self.pairs(&range.keys, range.revision);
+        assert_eq!(usize::try_from(found.count), Ok(expected.len()), "{range:?}");
+        match (range.sort_by, range.descending) {
+            (SortBy::Create, descending) => {
+                expected.sort_by_key(|pair| if descending { -pair.created } else { pair.created });
+            }
+            (_, true) => expected.reverse(),
+            (_, false) => {}
+        }
+        let has_more = (1..found.count).contains(&range.limit);
+        if has_more {
+            expected.truncate(range.limit.unsigned_abs() as usize);
+        }
+        assert_eq!((found.pairs.iter().map(pair).collect(), found.more), (expected, has_more), "{range:?}");
+    }
+
+    fn pairs(&self, keys: &KeyRange, revision: i64) -> Vec<Pair> {
         let names = self
             .versions
             .range(keys.start().clone()..)
             .map(|(key, _)| key)
             .take_while(|key| keys.contains(key));
-        let expected: Vec<_> = names.filter_map(|key| self.at(key, revision)).collect();
-        assert_eq!(found.iter().map(pair).collect::<Vec<_>>(), expected, "{keys:?} at {revision}");
+        names.filter_map(|key| self.at(key, revision)).collect()
     }
 
     /// Checks the final state of a member against all revisions.
@@ -121,6 +149,11 @@ impl Revisions {
             let all = KeyRange::all();
             self.read(&all, self.last, &store.pairs(&all).cloned().collect::<Vec<_>>());
         }
+    }
+
+    /// The number of all changes from a revision on.
+    pub fn count_from(&self, first: i64) -> usize {
+        self.changes.len() - self.changes.partition_point(|change| change.revision < first)
     }
 
     /// The changes of a range in the revisions `first..=last`.

@@ -111,9 +111,10 @@ impl World {
         }
     }
 
-    /// Call when a member is recovered, or founds a cluster again. The operator has asked for that, so
-    /// it needs no excuse. The checks of `ledger` and `recovery` replace the invariants of Raft.
+    /// Call when a member is recovered, or founds a cluster again. The checks of `ledger` and `recovery`
+    /// replace the invariants of Raft.
     pub(super) fn begin_history(&mut self) {
+        self.excuse(Excuse::OperatorBeganHistory);
         self.may_have_forked = true;
     }
 

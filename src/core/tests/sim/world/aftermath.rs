@@ -119,7 +119,7 @@ impl World {
         let states = || self.expected_members(self.excuses).into_iter().map(|at| self.state_of(at));
         SameState::check_final(states());
         let state = states().next().expect("the cluster has a member");
-        self.ledger.check_final(state);
+        let lacks_writes = self.ledger.check_final(state);
         for (key, value) in keys {
             let found = state.store.get(&key).ok();
             assert_eq!(
@@ -127,6 +127,9 @@ impl World {
                 Some(&value[..]),
                 "the value of {key:?}"
             );
+        }
+        if lacks_writes {
+            self.excuse(Excuse::WriteOfOtherHistory);
         }
     }
 

@@ -92,7 +92,8 @@ impl World {
     fn synced(&mut self, at: usize, write: &LogWrite) -> Option<()> {
         let disk = &self.members[at].disk;
         if self.is_inspected(at) {
-            stored::check_commit(disk, self.invariants.durability.committed(), &self.invariants.same_state);
+            let committed = self.invariants.durability.committed();
+            stored::check_commit(disk, committed, &self.invariants.same_state, &mut self.coverage);
         }
         if let Some(first) = write.entries.first().filter(|_| self.is_checked(at)) {
             let before = first.index.checked_sub(1).and_then(|index| disk.term_at(index));

@@ -43,8 +43,9 @@ impl World {
             member.wake_at = effects.wake_at.into_iter().chain(held_until).min();
             let in_future = member.wake_at.is_none_or(|wake| member.clock.when(wake) > self.now);
             assert!(in_future, "the server would spin");
-            if effects.handed_over.is_some() {
+            if let Some((_, reason)) = effects.handed_over {
                 self.coverage.note("hand-overs");
+                self.note_hand_over(at, reason);
             }
             for healed in &effects.healed {
                 self.check_healed(at, healed);
@@ -67,6 +68,7 @@ impl World {
         if !self.is_checked(at) {
             return;
         }
+        self.count_step(at);
         let member = &self.members[at];
         let Some(replica) = &member.replica else { return };
         let status = replica.status();
@@ -92,6 +94,7 @@ impl World {
         }
         invariants.confirmations.step(self.now, member.id, status, state);
         invariants.monotonic.step(member.id, member.run, status, state);
+        invariants.roll_calls.check(state, &mut self.coverage);
         let members = &self.members;
         let lost = &self.operator.lost;
         let last_on_disk =
@@ -119,6 +122,9 @@ impl World {
         self.coverage.note_many("commits", commits);
         let membership = state.membership.clone();
         self.members[at].membership = membership;
+        if elected {
+            self.read_at_deposed_leaders(at, status.term);
+        }
     }
 
     fn applied(&mut self, member: u64, event: &std::sync::Arc<store::Event>) {
@@ -129,6 +135,10 @@ impl World {
             self.coverage.note_many("refreshes", u64::from(refreshed));
             self.invariants.ttl.applied(event, |index| history.event(index).map(|event| &**event));
             if self.invariants.ttl.latest_ms > self.usual_late_ms {
+                let causes = ["pauses", "suspensions", "clock jumps", "disk slow", "disk space low"];
+                let has_cause = causes.iter().any(|fault| self.coverage.count(fault) > 0)
+                    || self.members.iter().any(|member| member.has_held_entries);
+                assert!(has_cause, "a key has expired {} ms late", self.invariants.ttl.latest_ms);
                 self.excuse(Excuse::LateExpiry);
             }
         }
@@ -139,6 +149,7 @@ impl World {
     fn execute_all(&mut self, at: usize, effects: Effects) -> Option<()> {
         let mut ordered: Vec<Effect> = Vec::new();
         effects.in_order(|effect| ordered.push(effect));
+        self.invariants.roll_calls.observe(at as u64 + 1, &ordered);
         let installs = |effect: &Effect| matches!(effect, Effect::Write(write) if write.install.is_some());
         match self.options.bug {
             Some(Bug::RepliesBeforePublish) => {
@@ -253,6 +264,7 @@ impl World {
     }
 
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
+        self.check_protection(at, &reply);
         self.answer_v3(at, &reply);
         self.answer_service(at, &reply);
         self.patients.answer(&reply);
@@ -272,7 +284,9 @@ impl World {
             return self.clients.forget(token);
         }
         let Self { now, network, invariants, coverage, .. } = self;
-        self.clients.answer(token, outcome, *now, network, invariants, coverage);
+        if let Some(excuse) = self.clients.answer(token, outcome, *now, network, invariants, coverage) {
+            self.excuse(excuse);
+        }
     }
 
     pub(super) fn send(&mut self, at: usize, to: u64, wire: Wire) {
@@ -283,7 +297,9 @@ impl World {
         if let Wire::Frame(frame) = &wire
             && self.is_inspected(at)
         {
-            self.invariants.promises.sent(frame, member.incarnation, &member.disk);
+            if self.invariants.promises.sent(frame, member) {
+                self.excuses = self.excuses.with(Excuse::RestoredCandidate);
+            }
             self.invariants.confirmations.sent(self.now, member.id, frame);
         }
         let has_requests = matches!(&wire, Wire::Frame(frame) if !frame.forwarded.is_empty());

@@ -1,6 +1,7 @@
 //! An operator of a fleet who errs. A run has up to three of the errors below. Afterwards, all machines
 //! start and meet, and two clusters that can find each other must both report that.
 
+use super::machines::url_of;
 use super::{TICK_MS, World};
 use crate::excuses::Excuse;
 use crate::member::Member;
@@ -40,7 +41,8 @@ impl World {
                 Error::EmptiesList if errors.has_list => self.empty_list(),
                 Error::LosesQuorum if errors.is_calm && number == 0 => self.recover_by_the_book(),
                 Error::LosesQuorum | Error::EmptiesList => self.recover_at_random(),
-                Error::RecoversMinority => self.recover_minorities(),
+                Error::MissesRecovery if !errors.has_list => self.miss_recovery(),
+                Error::RecoversMinority | Error::MissesRecovery => self.recover_minorities(),
                 Error::LeavesFlag => self.leave_flag(),
             }
             self.live_up_to(5_000);
@@ -58,11 +60,13 @@ impl World {
         }
     }
 
-    /// The faults begin when the cluster has its founding.
+    /// The ledger begins with the bootstrap, and the faults begin when the fleet is complete.
     fn form_fleet(&mut self) {
         self.clients.stop();
         let crashes = (self.options.crash_at_write, self.options.crash_at_effect);
         (self.options.crash_at_write, self.options.crash_at_effect) = (0, 0);
+        self.step_for(TICK_MS);
+        self.write_to_ledger();
         self.await_that("self-healing is on", |world| {
             world.newest_state().is_some_and(|state| state.healing.is_some())
         });
@@ -158,11 +162,7 @@ impl World {
         let mut cut_off = Vec::new();
         for _ in 0..self.rng.random_range(1..=2) {
             let group = running.split_off(running.len().saturating_sub(self.rng.random_range(1..=2)));
-            let (inside, outside): (Vec<u64>, Vec<u64>) =
-                self.ids().into_iter().partition(|id| group.contains(&((id - 1) as usize)));
-            for a in inside {
-                self.errors.cuts.extend(outside.iter().flat_map(|b| [(a, *b), (*b, a)]));
-            }
+            self.cut_off(&group);
             cut_off.extend(group);
         }
         self.live_and_write(self.stranded_ms(), WRITE_EVERY_MS);
@@ -170,8 +170,54 @@ impl World {
             self.coverage.note("recoveries in a partition");
         }
         self.live_up_to(8_000);
+        self.end_cuts();
+    }
+
+    fn cut_off(&mut self, group: &[usize]) {
+        let (inside, outside): (Vec<u64>, Vec<u64>) =
+            self.ids().into_iter().partition(|id| group.contains(&((id - 1) as usize)));
+        for a in inside {
+            self.errors.cuts.extend(outside.iter().flat_map(|b| [(a, *b), (*b, a)]));
+        }
+    }
+
+    fn end_cuts(&mut self) {
         self.errors.cuts.clear();
         self.network.reconnect(self.now, &mut self.rng);
+    }
+
+    /// One member is switched off while another one is recovered needlessly, and gets a new machine. The first
+    /// member returns while only new machines run, so it must learn of the dispute from a stranger.
+    fn miss_recovery(&mut self) {
+        let mut running = self.running();
+        running.sort_by_key(|at| self.state_of(*at).membership.voters.contains(&(*at as u64 + 1)));
+        let [absent, survivor, witness, ..] = running[..] else { return };
+        self.switch_off(absent);
+        let new = self.add_machine();
+        let new_at = (new - 1) as usize;
+        self.cut_off(&[survivor, new_at]);
+        self.live_and_write(self.stranded_ms(), WRITE_EVERY_MS);
+        self.recover(&[survivor]);
+        self.live_and_write(1_000, WRITE_EVERY_MS);
+        self.machines.follows.insert(new, vec![url_of(self.address_of(survivor as u64 + 1))]);
+        self.start_machine(new);
+        self.live_and_write(2_000, WRITE_EVERY_MS);
+        self.end_cuts();
+
+        // The old cluster may have dropped the survivor by now. But a member looks for recoveries when it starts.
+        if self.members[witness].replica.is_some() {
+            self.stop_in_order(witness);
+        }
+        self.live_and_write(4_000, WRITE_EVERY_MS);
+
+        let mut known = self.running();
+        known.retain(|at| *at < new_at);
+        for at in &known {
+            self.switch_off(*at);
+        }
+        self.switch_on_within(&[absent], 1_000);
+        self.live_and_write(3_000, WRITE_EVERY_MS);
+        self.switch_on_within(&known, 1_000);
     }
 
     /// The operator uses `-force-new-cluster`, and leaves it in the settings. Later, that machine restarts.

@@ -34,6 +34,7 @@ pub(super) struct Faults {
     false_refusal: u64,
     fleet: u64,
     shortage: u64,
+    users: u64,
 }
 
 impl Faults {
@@ -54,6 +55,7 @@ impl Faults {
             self.false_refusal,
             self.fleet,
             self.shortage,
+            self.users,
         ];
         all.into_iter().min().unwrap_or(u64::MAX)
     }
@@ -151,6 +153,11 @@ impl World {
         self.faults.shortage = next.min(end);
         if is_due {
             self.fill_disks();
+        }
+        let (is_due, next) = self.due(self.faults.users, options.users_every_ms);
+        self.faults.users = next.min(end);
+        if is_due {
+            self.change_users(target);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::World;
 use crate::disk::Disk;
+use crate::excuses::Excuse;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::proto::command::{Entry, request::Body};
@@ -43,12 +44,14 @@ impl Ledger {
         self.aside.extend(writes_on(disk));
     }
 
-    /// Checks that a state has all writes that its own history has acknowledged.
-    pub(super) fn check_final(&self, state: &State) {
-        let own = self.acknowledged.iter().filter(|(_, of)| of.is_some() && **of == founding_of(state));
-        for (number, _) in own {
-            assert!(state.store.contains(&key_of(*number)), "the cluster has lost its write {number}");
-        }
+    /// Checks that a state has all writes that its own history has acknowledged. Returns whether it lacks others.
+    pub(super) fn check_final(&self, state: &State) -> bool {
+        let mut missing =
+            self.acknowledged.iter().filter(|(number, _)| !state.store.contains(&key_of(**number)));
+        let lacks_some = missing.clone().next().is_some();
+        let own = missing.find(|(_, of)| **of == founding_of(state));
+        assert_eq!(own, None, "the cluster has lost its own write");
+        lacks_some
     }
 }
 
@@ -103,13 +106,16 @@ impl World {
         }
     }
 
-    pub(super) fn check_copies(&self) {
+    pub(super) fn check_copies(&mut self) {
         let copies = self.copies();
-        for number in self.ledger.acknowledged.keys() {
+        let gone: Vec<u64> =
+            self.ledger.acknowledged.keys().copied().filter(|it| !copies.contains(it)).collect();
+        for number in gone {
             assert!(
-                copies.contains(number) || self.ledger.destroyed.contains(number),
+                self.ledger.destroyed.contains(&number),
                 "the last copy of the acknowledged write {number} is gone"
             );
+            self.excuse(Excuse::LastCopyDestroyed);
         }
     }
 }

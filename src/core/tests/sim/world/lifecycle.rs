@@ -2,6 +2,7 @@
 
 use super::{REQUEST_TIMEOUT, TICK, TICK_MS, World, v3};
 use crate::bugs::Bug;
+use crate::invariants::saved;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
 use prost::Message as _;
@@ -15,6 +16,9 @@ use std::time::Duration;
 
 /// Interval at which a member saves cluster time.
 const SAVE_CLOCK_MS: u64 = 1_000;
+
+/// The wall clock at the start of a run, in milliseconds since 1970.
+const FIRST_WALL_MS: u64 = 1_800_000_000_000;
 
 /// Time from the end of a connection to the next attempt, as in `transport`.
 const RETRY_MS: std::ops::Range<u64> = 25..50;
@@ -60,9 +64,11 @@ impl World {
             log_held_bytes: self.options.log_held_bytes,
             quota_bytes: 0,
             versions,
+            thresholds: self.options.thresholds,
         };
         let mut replica = Replica::new(config, recovered, Duration::ZERO)
             .expect("a member must be able to start from its disk");
+        replica.set_wall_clock(Duration::ZERO, Duration::from_millis(FIRST_WALL_MS + self.now));
         replica.restore_recoveries(member.disk.recoveries.clone());
         replica.suspend_for(Duration::ZERO, member.disk.objectors.clone());
         member.checkpointed = replica.state().applied.index;
@@ -144,6 +150,7 @@ impl World {
         member.authenticated.clear();
         member.survey = None;
         member.late_surveys.clear();
+        member.shown_disputes.clear();
         member.paused_until = 0;
         member.down_until = down_until;
         member.disk.crash(&mut self.rng, &mut self.coverage);
@@ -244,6 +251,11 @@ impl World {
             return;
         }
         let upto = disk.write_checkpoint(&state, limits);
+        let loaded = disk.checkpoints().iter().find(|kept| kept.applied == state.applied);
+        if let Some(loaded) = loaded.filter(|_| !self.options.black_box) {
+            saved::check(&state, loaded);
+            saved::count_parts(&state, &mut self.coverage);
+        }
         self.input(at, Input::Compactable { upto });
     }
 }

@@ -3,6 +3,7 @@
 
 use super::errors::WRITE_EVERY_MS;
 use super::{TICK_MS, World};
+use crate::excuses::Excuse;
 use crate::member::Member;
 use quorate_core::replica::Presence;
 use rand::RngExt as _;
@@ -41,8 +42,10 @@ impl World {
             }
         }
         for (at, reached) in witnesses {
-            let is_excused = reached.is_empty() || self.options.bug.is_some();
-            assert!(self.members[at].stopped || is_excused, "the lost voter {} has not given way", at + 1);
+            if !self.members[at].stopped && self.options.bug.is_none() {
+                assert!(reached.is_empty(), "the lost voter {} has not given way", at + 1);
+                self.excuse(Excuse::LostVotersUnaware);
+            }
         }
         self.coverage.note("lost voters that start after a recovery");
     }
@@ -102,6 +105,6 @@ impl World {
             is_unaware(leader) && unaware > voters.len() / 2,
             "the lost voters have elected a leader, although they reach {witnesses:?}"
         );
-        self.coverage.note("lost voters that reach no recovered member");
+        self.excuse(Excuse::LostVotersUnaware);
     }
 }

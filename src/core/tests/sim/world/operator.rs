@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 7;
 /// Maximum number of ids.
 const IDS_MAX: usize = 14;
 /// How long a machine is down before it starts from an older copy. Longer than the delay of any
-/// message.
+/// message, unless a partition holds it back.
 pub(super) const RESTORE_MS: u64 = 3_000;
 /// This bit marks the tokens of the operator.
 const OPERATOR: u64 = 1 << 63;

@@ -7,7 +7,9 @@ use super::World;
 use super::sickness::write_v3;
 use crate::excuses::Excuse;
 use quorate_core::proto::peer::signal::Kind;
-use quorate_core::replica::{BacklogStatus, Effect, Input, LATE_GRANTS_MAX, Token, pause_after_renewal};
+use quorate_core::replica::{
+    BacklogStatus, Effect, HandoverReason, Input, LATE_GRANTS_MAX, Token, pause_after_renewal,
+};
 use quorate_core::store::v3::Command;
 use rand::RngExt as _;
 use std::collections::HashMap;
@@ -31,11 +33,16 @@ const FIRST_TIMEOUT_MS: u64 = 5_000;
 /// A grant fails if the backlog is long for this time.
 const REQUEST_TIMEOUT_MS: u64 = 7_000;
 
+const BUSY_HAND_OVERS: &str = "hand-overs of a saturated leader";
+
 const STEP_MS: u64 = 50;
 const RECOVERY_MS: u64 = 60_000;
 
 /// From this time for a unit of work on, the members have almost no room to work a backlog off.
 const NO_ROOM_MICROS: u64 = 58;
+
+/// A member that works for this share of its time is saturated. The usual load needs at most 80 %.
+const SATURATED_PERCENT: u64 = 90;
 
 /// This many bytes of log entries count as one unit of work. So a keep-alive costs about two units.
 const BYTES_PER_UNIT: usize = 10;
@@ -110,8 +117,22 @@ impl World {
         let member = &mut self.members[at];
         if member.work_micros >= 1_000 {
             member.paused_until = self.now + member.work_micros / 1_000;
+            member.work.push((self.now, member.work_micros / 1_000));
             member.work_micros %= 1_000;
         }
+    }
+
+    /// Whether a member has worked almost without a break for this time.
+    fn is_saturated(&self, at: usize, ms: u64) -> bool {
+        let since = self.now.saturating_sub(ms);
+        let recent = self.members[at].work.iter().rev().take_while(|(begun, took)| begun + took > since);
+        let worked: u64 = recent.map(|(begun, took)| self.now.min(begun + took) - since.max(*begun)).sum();
+        100 * worked >= SATURATED_PERCENT * ms
+    }
+
+    pub(super) fn note_hand_over(&mut self, at: usize, reason: HandoverReason) {
+        let is_busy = reason == HandoverReason::RoundTrip && self.is_saturated(at, 3_000);
+        self.coverage.note_if(is_busy, BUSY_HAND_OVERS);
     }
 
     /// Any four seeds in a row have both habits and both kinds of stalls.
@@ -146,7 +167,7 @@ impl World {
             self.serve(&mut fleet, 4_000);
         }
         if !self.expect_recovery(&mut fleet) {
-            self.excuse_backlog("the overload has not ended");
+            self.excuse_backlog(Excuse::LastingBacklog, "the overload has not ended");
         } else if seed.is_multiple_of(3) {
             self.flood(&mut fleet);
         } else {
@@ -155,10 +176,10 @@ impl World {
         self.options.work_micros = 0;
     }
 
-    fn excuse_backlog(&mut self, problem: &str) {
+    fn excuse_backlog(&mut self, excuse: Excuse, problem: &str) {
         let micros = self.options.work_micros;
         assert!(micros >= NO_ROOM_MICROS, "{problem}, with {micros} µs for a unit of work");
-        self.excuse(Excuse::LastingBacklog);
+        self.excuse(excuse);
     }
 
     /// Returns whether the backlog has ended too.
@@ -192,16 +213,16 @@ impl World {
         self.expect_same_leader(terms);
     }
 
-    /// The present term, and the number of hand-overs so far.
+    /// The present term, and the number of hand-overs of a saturated leader so far.
     fn terms(&self) -> (u64, u64) {
-        (self.status_of(0).term, self.coverage.count("hand-overs"))
+        (self.status_of(0).term, self.coverage.count(BUSY_HAND_OVERS))
     }
 
     fn expect_same_leader(&mut self, (term_before, hand_overs_before): (u64, u64)) {
         let (term, hand_overs) = self.terms();
         if term != term_before {
             assert!(term - term_before <= hand_overs - hand_overs_before, "there was an election");
-            self.excuse(Excuse::BusyMember);
+            self.excuse(Excuse::BusyLeader);
         }
     }
 
@@ -212,6 +233,12 @@ impl World {
             self.serve(fleet, 1_000);
             let is_new = |service: &Service| service.answers < 2 && service.habit == Habit::Floods;
             if !self.patients.answers.contains_key(&token) && fleet.services.iter().any(is_new) {
+                let is_involved = |other: &usize| *other == at || self.members[*other].leads();
+                let mut involved = (0..self.members.len()).filter(is_involved);
+                assert!(
+                    involved.any(|other| self.is_saturated(other, 1_000)),
+                    "a write waits for idle members"
+                );
                 self.excuse(Excuse::BusyMember);
                 self.serve(fleet, 1_000);
             }
@@ -240,7 +267,7 @@ impl World {
             !self.backlog_of(at).is_long
         });
         if !has_room || !fleet.has_all_leases() {
-            self.excuse_backlog("the member refuses new leases");
+            self.excuse_backlog(Excuse::LeasesRefused, "the member refuses new leases");
         }
         self.expect_quick_writes(fleet);
         self.expect_same_leader(terms);

@@ -26,11 +26,15 @@ impl World {
     /// Heals a majority of the voters. The other members are down, partitioned, or partly
     /// partitioned. A write must succeed within a time limit.
     pub fn heal_majority(&mut self) {
-        let mut ids = self.agreed_voters().unwrap_or_default();
-        let voters = if self.heals() { self.votes.membership().voters.len() } else { ids.len() };
+        self.run_majority(Excuse::UnclearMajority);
+    }
+
+    /// Counts `if_unclear` instead, unless enough voters agree on the membership.
+    fn run_majority(&mut self, if_unclear: Excuse) {
+        let (mut ids, voters) = self.agreed_voters().unwrap_or_default();
         let count = voters / 2 + 1;
         if ids.len() < count {
-            return self.excuse(Excuse::UnclearMajority);
+            return self.excuse(if_unclear);
         }
         let mut core = BTreeSet::new();
         while core.len() < count {
@@ -54,6 +58,7 @@ impl World {
         }
         let took = match self.wait_for_write() {
             Ok(took) => took,
+            Err(_) if self.may_have_forked => return,
             // A larger majority must refute the lie itself.
             Err(_) if count == 1 && core.iter().all(|id| self.is_suspended_by_lie(*id)) => {
                 return self.excuse(Excuse::OnlyVoterDeceived);
@@ -76,11 +81,12 @@ impl World {
         }
     }
 
-    /// Repeats that phase in a fleet that has converged. Right after the faults, its living voters are
-    /// nearly always a bare majority, so that none can be left out.
-    pub fn reduce_fleet_to_majority(&mut self) {
-        if self.options.replace_every_ms > 0 && !self.may_have_forked {
-            self.heal_majority();
+    /// Runs that phase in a cluster that has converged, if it was skipped. A fleet always repeats it. Right
+    /// after the faults, its living voters are nearly always a bare majority, so that none can be left out.
+    pub fn reduce_to_majority(&mut self) {
+        let is_due = self.options.replace_every_ms > 0 || self.excuses.has(Excuse::UnclearMajority);
+        if is_due && !self.may_have_forked {
+            self.run_majority(Excuse::NoMajorityAtEnd);
         }
     }
 
@@ -122,26 +128,24 @@ impl World {
         self.wait_until_converged().map(drop)
     }
 
-    /// Returns the voters if all of them have applied the same membership and no machine is lost.
-    /// Otherwise it is unclear which members are a quorum. In a fleet, returns only the voters that stay.
-    fn agreed_voters(&self) -> Option<Vec<u64>> {
+    /// Returns the voters that stay, and the number of all voters. They must have applied the same membership,
+    /// because it is otherwise unclear which members are a quorum.
+    fn agreed_voters(&self) -> Option<(Vec<u64>, usize)> {
         // A member that was restored from a copy does not vote until it has caught up.
         // One with an objection waits for the member that objects.
         let waits = |member: &crate::member::Member| member.restored || !member.disk.objectors.is_empty();
-        if self.members.iter().any(waits) || self.may_have_forked {
+        if self.living().any(waits) || self.may_have_forked {
             return None;
         }
         if self.heals() {
-            return self.settled_voters();
-        }
-        if !self.operator.lost.is_empty() {
-            return None;
+            return Some((self.settled_voters()?, self.votes.membership().voters.len()));
         }
         if self.options.membership_every_ms == 0 && !self.has_accidents() {
-            return Some(self.ids());
+            return Some((self.ids(), self.members.len()));
         }
         let newest = self.newest_state()?;
-        let voters = newest.membership.voters.clone();
+        let stays = |id: &u64| !self.operator.lost.contains(id);
+        let voters: Vec<u64> = newest.membership.voters.iter().copied().filter(stays).collect();
         // No learner may be waiting for a vote, and no log may contain an unapplied change.
         let agrees = |id: &u64| {
             let Some(replica) = &self.members[(*id - 1) as usize].replica else { return false };
@@ -149,11 +153,13 @@ impl World {
             let is_changing = replica.log_entries().iter().any(|entry| {
                 entry.index > state.applied.index && entry.get_entry_type() != EntryType::EntryNormal
             });
-            state.membership == newest.membership && state.membership.learners.is_empty() && !is_changing
+            state.membership == newest.membership && !is_changing
         };
-        let is_stable =
-            !voters.is_empty() && voters.iter().all(agrees) && !self.operator.is_waiting(self.now);
-        is_stable.then_some(voters)
+        let awaits_vote = |id: &u64| stays(id) && !newest.members[id].standby;
+        let is_stable = !newest.membership.learners.iter().any(awaits_vote)
+            && voters.iter().all(agrees)
+            && !self.operator.is_waiting(self.now);
+        is_stable.then_some((voters, newest.membership.voters.len()))
     }
 
     fn end_faults(&mut self) {

@@ -8,7 +8,7 @@ use crate::member::Member;
 use crate::network::STRAGGLER_MS;
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{
-    LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor, Survivors, UNLISTED,
+    Input, LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor, Survivors, UNLISTED,
 };
 use rand::RngExt as _;
 use std::cmp::Reverse;
@@ -146,6 +146,29 @@ impl World {
         member.disk.recoveries = saved;
     }
 
+    /// Call before a member gets an input. Records the disputes in reports that also prove their recovery.
+    pub(super) fn note_disputes(&mut self, at: usize, input: &Input) {
+        let (member, Input::Reports { reports, .. }) = (&mut self.members[at], input) else { return };
+        if member.replica.as_ref().is_none_or(|it| matches!(it.participation(), Participation::Ended(_))) {
+            return;
+        }
+        let is_only_unlisted = reports.iter().all(|(from, _)| *from == UNLISTED);
+        let of_others = reports.iter().filter(|(_, report)| !report.lists(at as u64 + 1));
+        for recoveries in of_others.filter_map(|(_, report)| report.recoveries.as_ref()) {
+            for proof in &recoveries.proofs {
+                if let Some(Recovery { id, .. }) = proof.recovery
+                    && recoveries.disputed.contains(&id)
+                    && member.incarnation_of(proof.member) == proof.incarnation
+                    && member.shown_disputes.insert(id)
+                {
+                    let is_new = !member.disk.recoveries.disputed.contains(&id);
+                    self.coverage
+                        .note_if(is_new && is_only_unlisted, "disputes that only an unlisted member shows");
+                }
+            }
+        }
+    }
+
     /// The first recovery in the history of `survivor` that is newer than the state of `member`.
     ///
     /// Returns `None` unless `member` knows the survivor, and the survivor itself was recovered since that state.
@@ -207,7 +230,8 @@ impl World {
         );
     }
 
-    /// Whether a member must know of a dispute, because all that can prove the recovery do.
+    /// Whether a member must know of a dispute, because a report has shown it, or all that can prove the
+    /// recovery know of it.
     fn is_disputed(&self, member: &Member, survivor: u64, recovery: &Recovery) -> bool {
         // The last report of a member may be older than its knowledge of the dispute.
         let is_old = |at: &u64| at + STRAGGLER_MS + 2 * PAUSE_MS.end < self.now;
@@ -218,6 +242,7 @@ impl World {
             member.id == survivor || proofs.any(|proof| proof.recovery.as_ref() == Some(recovery))
         };
         member.disk.recoveries.disputed.contains(&recovery.id)
+            || member.shown_disputes.contains(&recovery.id)
             || self.members.iter().filter(proves).all(knows)
     }
 }

@@ -6,10 +6,11 @@
 use super::World;
 use super::sickness::write_v3;
 use crate::bugs::Bug;
+use crate::excuses::Excuse;
 use crate::member::Member;
 use bytes::Bytes;
 use quorate_core::proto::peer::signal::Kind as Signal;
-use quorate_core::replica::{Input, LowSpace, Outgoing, Participation, Reply, State, Token};
+use quorate_core::replica::{Failure, Input, LowSpace, Outgoing, Participation, Reply, State, Token};
 use quorate_core::store::{Action, ClusterTime, Command, Key, Outcome, v3};
 use rand::RngExt as _;
 
@@ -22,6 +23,10 @@ const RENEWAL_MS: u64 = 2_000;
 
 /// The tokens and the leases of this module begin here.
 const FIRST_NUMBER: u64 = 1 << 45;
+
+/// Causes of an expiry that the guarantee does not name, and that therefore need an excuse.
+const WITH_LIAR: &str = "services lost with the faulty follower";
+const WITH_HEARTBEATS: &str = "services lost with their heartbeats";
 
 #[derive(Clone, Copy, Debug)]
 enum Heartbeat {
@@ -169,7 +174,7 @@ impl World {
             Some("services lost in a partition")
         } else if self.is_faulty(at) && leader.split().is_some() {
             // Its false reports look like another history, so the leader has stopped talking to it.
-            Some("services lost with the faulty follower")
+            Some(WITH_LIAR)
         } else {
             None
         }
@@ -177,7 +182,11 @@ impl World {
 
     /// The network has lost or held back requests that a member has forwarded.
     pub(super) fn note_lost_requests(&mut self, at: usize) {
-        let fault = Some(("services lost with their heartbeats", self.cluster_time()));
+        self.note_fault_of(at, WITH_HEARTBEATS);
+    }
+
+    fn note_fault_of(&mut self, at: usize, cause: &'static str) {
+        let fault = Some((cause, self.cluster_time()));
         for service in self.services.all.iter_mut().filter(|service| service.home == at) {
             service.fault = fault;
         }
@@ -210,6 +219,11 @@ impl World {
                 let fault = service.fault.filter(|(_, time)| time.plus(RENEWAL_MS) >= missed);
                 let (cause, _) = fault.unwrap_or_else(|| panic!("a live service has expired: {service:?}"));
                 self.coverage.note(cause);
+                match cause {
+                    WITH_LIAR => self.excuses = self.excuses.with(Excuse::ServiceOfLiar),
+                    WITH_HEARTBEATS => self.excuses = self.excuses.with(Excuse::HeartbeatsLost),
+                    _ => {}
+                }
                 service.number = FIRST_NUMBER;
             }
             service.deadline = deadline;
@@ -223,8 +237,11 @@ impl World {
             Reply::Failed { token, .. } => (token, "heartbeats failed with low space"),
             _ => return,
         };
-        if is_low && (FIRST_NUMBER..2 * FIRST_NUMBER).contains(&token.0) {
-            self.coverage.note(event);
+        if (FIRST_NUMBER..2 * FIRST_NUMBER).contains(&token.0) {
+            self.coverage.note_if(is_low, event);
+            if matches!(reply, Reply::Failed { reason: Failure::Overloaded, .. }) {
+                self.note_fault_of(at, "services lost with an overloaded member");
+            }
         }
     }
 }

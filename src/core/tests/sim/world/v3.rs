@@ -5,12 +5,16 @@ use crate::bugs::Bug;
 use crate::clients_v3::{ClientV3, Request};
 use crate::invariants::range_watches::RangeWatcher;
 use crate::invariants::revisions::Change;
+use crate::invariants::saved;
 use crate::options::Options;
 use quorate_core::proto::command::{LimitChange, Quota, limit_change};
-use quorate_core::replica::{Input, Reply, State, Token};
+use quorate_core::proto::state::Renumbering;
+use quorate_core::replica::{Input, Migration, Reply, State, Token};
 use quorate_core::store::HistoryLimits;
-use quorate_core::store::v3::{Command, Revision, Txn, Write};
+use quorate_core::store::v3::{Command, KeyRange, Range, Revision, SortBy, Txn, Write};
 use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 
 /// The operator changes a quota after this many requests.
@@ -38,7 +42,7 @@ impl V3 {
     }
 
     pub(super) fn new(options: &Options) -> Self {
-        let clients = (0..options.v3_clients).map(|_| ClientV3::default()).collect();
+        let clients = (0..options.v3_clients).map(|_| ClientV3::new(options.has_bulk)).collect();
         Self { clients, next_token: FIRST_TOKEN, watcher: RangeWatcher::new(), watcher_reads_at: 0 }
     }
 }
@@ -49,12 +53,25 @@ pub(super) fn limits_of(options: &Options, member: u64) -> HistoryLimits {
 }
 
 /// Reads a state from its records with the limits of a member, as the server does.
-pub(super) fn loaded_by(options: &Options, member: u64, state: State) -> State {
-    State::from_stream(state.into_records().map(Ok), limits_of(options, member), None)
-        .expect("the records are valid")
+pub(super) fn loaded_by(options: &Options, member: u64, state: &State) -> State {
+    let loaded = State::from_stream(state.clone().into_records().map(Ok), limits_of(options, member), None)
+        .expect("the records are valid");
+    saved::check(state, &loaded);
+    loaded
 }
 
 impl World {
+    /// Saves and loads the newest state with the fields that only a migration or a restore from a backup sets.
+    pub fn save_restored_state(&mut self) {
+        let Some(mut state) = self.newest_state().cloned() else { return };
+        let migration =
+            Migration { from: vec!["http://etcd".into()], copier: self.rng.random(), ..Migration::default() };
+        state.migration = Some(Arc::new(migration));
+        state.renumbering = [Renumbering::Index, Renumbering::IndexAndRevision][self.rng.random_range(0..2)];
+        state.skipped = self.rng.random();
+        loaded_by(&self.options, 1, &state);
+    }
+
     /// Chooses any member. Returns it if it serves v3 clients.
     fn choose_v3_member(&mut self) -> Option<usize> {
         let at = self.rng.random_range(0..self.members.len());
@@ -107,8 +124,9 @@ impl World {
             }
             _ => {}
         }
-        let input = command
-            .map_or(Input::Read { token }, |command| Input::WriteV3 { token, write: Write::new(command) });
+        let user = ["", "client"][number % 2].into();
+        let write = command.map(|command| Write { user, ..Write::new(command) });
+        let input = write.map_or(Input::Read { token }, |write| Input::WriteV3 { token, write });
         self.members[at].inputs.push(input);
     }
 
@@ -147,6 +165,41 @@ impl World {
         }
         if self.v3.watcher.at == Some((at, member.run)) {
             self.v3.watcher.publish(&state.store, revisions);
+        }
+        if let Some(newest) = revisions.last()
+            && (self.options.has_bulk || self.rng.random_range(0..32) == 0)
+        {
+            self.look_back(at, newest);
+        }
+    }
+
+    /// Watches from any revision that a member keeps, and sometimes reads at it. The keys are near the last change.
+    fn look_back(&mut self, at: usize, newest: &Revision) {
+        let (rng, known) = (&mut self.rng, &self.invariants.revisions);
+        let store = &self.members[at].replica.as_ref().expect("the member runs").state().store;
+        let Some(key) = newest.all_events().next().map(|event| event.node().to_key().to_bytes()) else {
+            return;
+        };
+        let near = |rng: &mut ChaCha8Rng, omitted: usize| match rng.random_range(0..=omitted) {
+            0 => KeyRange::single(key.clone()),
+            omitted => KeyRange::prefix(key.slice(..key.len().saturating_sub(omitted).max(1))),
+        };
+        let first = rng.random_range(store.oldest_revision().max(known.first)..=store.revision());
+        RangeWatcher::catch_up(store, near(rng, 1), first, known);
+        self.coverage.note_if(known.count_from(first) > 2_000, "v3 watches behind thousands of events");
+
+        if rng.random_range(0..8) == 0 {
+            let range = Range {
+                keys: near(rng, 8),
+                revision: *[first, store.revision()].choose(rng).expect("revisions"),
+                limit: *[0, 1, 10, 100].choose(rng).expect("limits"),
+                sort_by: *[SortBy::Key, SortBy::Create].choose(rng).expect("orders"),
+                descending: rng.random(),
+                ..Range::default()
+            };
+            let found = store.range(&range).expect("the revision is kept");
+            known.check_range(&range, &found);
+            self.coverage.note_if(found.count > 600, "v3 reads of hundreds of keys");
         }
     }
 
