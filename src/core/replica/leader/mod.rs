@@ -18,6 +18,7 @@ mod proposed;
 mod status;
 
 use crate::proto::command::Batch;
+use crate::proto::command::request::Body;
 use crate::proto::peer::{Outlook, RequestNumbers};
 use crate::replica::handover::Handover;
 use crate::replica::leader::bootstrap::Bootstrap;
@@ -117,6 +118,7 @@ impl Leader {
     }
 
     /// Queues the requests of a follower. A full queue takes only renewals, because their TTLs keep running.
+    /// In a new cluster, it also takes announcements, because it does not drain without them.
     pub(crate) fn enqueue_forwarded(
         &mut self,
         parts: &mut Parts,
@@ -125,12 +127,17 @@ impl Leader {
         mut batch: Batch,
     ) {
         let version_max = parts.node.state().usable_version().min(parts.node.config().versions.newest);
-        let bytes_max = parts.node.thresholds().queue_bytes;
-        if batch.version > version_max || self.queue.bytes() >= bytes_max + bytes_max / 4 {
+        if batch.version > version_max {
             return;
         }
+        let bytes_max = parts.node.thresholds().queue_bytes;
         if self.queue.bytes() >= bytes_max {
-            batch.requests.retain(is_urgent_request);
+            let takes_renewals = self.queue.bytes() < bytes_max + bytes_max / 4;
+            let is_bootstrapping = bootstrap::is_pending(parts.node);
+            batch.requests.retain(|request| match request.body {
+                Some(Body::Announce(_)) => is_bootstrapping,
+                _ => takes_renewals && is_urgent_request(request),
+            });
         }
         self.drop_refused(parts, now, from, &mut batch);
         if !batch.requests.is_empty() {

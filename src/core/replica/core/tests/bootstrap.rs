@@ -4,6 +4,7 @@ use super::net::Net;
 use super::recovery::{copy, followers};
 use super::*;
 use crate::store::{Command, Key};
+use bytes::Bytes;
 
 /// Three members with a leader, but without announcements.
 fn elected(newest: [u32; 3], absent: &[u64]) -> Net {
@@ -42,6 +43,27 @@ fn a_write_waits_until_the_bootstrap_value_is_committed() {
         assert!(matches!(last.batches[0].requests[0].body, Some(Body::Write(_))));
         assert!(last.applied > net.members[&leader].state().foundings[0].after_index);
     }
+}
+
+#[test]
+fn writes_that_fill_the_queue_do_not_block_the_bootstrap() {
+    let mut net = elected([COMMAND_VERSION; 3], &[3]);
+    let (leader, value) = (net.leader(), Bytes::from(vec![0; 30 << 20]));
+    for _ in 0..=Thresholds::DEFAULT.queue_bytes * 5 / 4 / value.len() {
+        let command = Command::Set {
+            key: Key::parse(b"/k"),
+            value: value.clone(),
+            dir: false,
+            ttl: None,
+            refresh: false,
+        };
+        net.step(leader, Input::Write { token: Token(2), command });
+        // The write times out, but stays in the queue.
+        net.run(80);
+    }
+    announce(&mut net, &[1, 2]);
+    net.run(20);
+    assert_eq!(outcome(&net), (COMMAND_VERSION, true));
 }
 
 #[test]
