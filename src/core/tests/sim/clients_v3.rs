@@ -168,6 +168,7 @@ impl ClientV3 {
             {
                 return coverage.note("refused by a quota");
             }
+            (Err(Error::RightsChanged), _) => return coverage.note("refused after a change of the users"),
             (Err(Error::Compacted), Command::Compact(_)) => return,
             (Err(Error::NotStarted), _) if request.observed == 0 => return,
             (Err(error), _) => panic!("{command:?} failed: {error}"),

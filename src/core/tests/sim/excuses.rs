@@ -129,6 +129,8 @@ excuses! {
         [Group 1];
     ZoneAnnouncedLate: "Just after the bootstrap, a vote moves to a zone whose voter has not announced its zone yet.",
         [Group 1];
+    OlderStandbyWaits: "A zone has only standbys with 0.8.0. It gets no vote until they are upgraded.",
+        [Group 10];
     ZoneFailedDuringTransfer: "A zone fails while it has two of four votes. It gets its power back.",
         [Group 2];
 
@@ -143,6 +145,8 @@ excuses! {
         [Overload 17];
     BusyMember: "New leases take 90 % of the time of a member or its leader. A write takes two seconds.",
         [Overload 17];
+    LeaderLacksRenewal: "The leader's disk hangs before it has the last renewal of a lease of 2 s. The next keep-alive waits.",
+        [Sick 5];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
     LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",

@@ -362,8 +362,9 @@ impl Options {
         let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0xe440_4500);
         let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
         let (first, is_calm) = (Error::ALL[(seed % 5) as usize], seed.is_multiple_of(3));
-        // A list would not lead the returning member to a stranger.
-        let has_list = seed % 2 == 1 && !matches!(first, Error::MissesRecovery);
+        // This error needs a token that leads to strangers, and an old cluster that still lists the survivor.
+        let misses = matches!(first, Error::MissesRecovery);
+        let (has_list, fleet) = (seed % 2 == 1 && !misses, self.clone().with_fleet(seed));
         let unless_calm = |value: u32| if is_calm { 0 } else { value };
         Self {
             errors: Some(Errors { has_list, is_calm, first }),
@@ -381,7 +382,9 @@ impl Options {
             crash_at_effect: if is_calm { 0 } else { self.crash_at_effect },
             // After a second history, no check could tell a lie from the truth.
             faulty_follower: false,
-            ..self.with_fleet(seed)
+            remove_delay_ms: if misses { 15_000 } else { fleet.remove_delay_ms },
+            members_max: if misses { 16 } else { fleet.members_max },
+            ..fleet
         }
     }
 

@@ -191,7 +191,7 @@ impl World {
     fn miss_recovery(&mut self) {
         let mut running = self.running();
         running.sort_by_key(|at| self.state_of(*at).membership.voters.contains(&(*at as u64 + 1)));
-        let [absent, survivor, witness, ..] = running[..] else { return };
+        let [absent, survivor, _, ..] = running[..] else { return };
         self.switch_off(absent);
         let new = self.add_machine();
         let new_at = (new - 1) as usize;
@@ -203,11 +203,6 @@ impl World {
         self.start_machine(new);
         self.live_and_write(2_000, WRITE_EVERY_MS);
         self.end_cuts();
-
-        // The old cluster may have dropped the survivor by now. But a member looks for recoveries when it starts.
-        if self.members[witness].replica.is_some() {
-            self.stop_in_order(witness);
-        }
         self.live_and_write(4_000, WRITE_EVERY_MS);
 
         let mut known = self.running();

@@ -141,7 +141,7 @@ impl World {
     }
 
     /// Such a member reports no space level, and refuses renewals whenever its leader reports low disk space.
-    fn is_before_0_9(&self, member: &Member) -> bool {
+    pub(super) fn is_before_0_9(&self, member: &Member) -> bool {
         self.options.has_older_followers && member.id.is_multiple_of(2)
     }
 

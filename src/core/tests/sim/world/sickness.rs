@@ -149,9 +149,36 @@ impl World {
                 (0..self.members.len()).for_each(|other| _ = self.hang(other));
             }
             self.live_for(660);
-            self.expect_keep_alive(at, id, 2);
+            if round != 6 || !self.leader_lacks_renewal(id) {
+                self.expect_keep_alive(at, id, 2);
+            } else if !self.try_keep_alive(at, id) {
+                break;
+            }
         }
         self.live_for(RECOVERY_MS);
+    }
+
+    fn leader_lacks_renewal(&self, id: i64) -> bool {
+        let newest = self.newest_state().expect("the members run");
+        self.state_of(self.leader()).store.lease(id) != newest.store.lease(id)
+    }
+
+    /// Such a leader may propose an expiry before it hears that the keep-alive is late. It then gives no early
+    /// answer, but the lease must still be there when the disks continue. Returns whether the answer came early.
+    fn try_keep_alive(&mut self, at: usize, id: i64) -> bool {
+        let (sent, deadline) = (self.invariants.ttl.now(), self.now + 1_200);
+        let token = self.request(at, |token| write_v3(token, v3::Command::KeepAlive(id)));
+        while self.now < deadline {
+            self.live_for(1);
+            if self.patients.answers.remove(&token) == Some(true) {
+                self.invariants.leases.renewed(id, sent, 2);
+                return true;
+            }
+        }
+        self.excuse(Excuse::LeaderLacksRenewal);
+        self.live_for(self.members[at].disk.hangs_until + 2 * TICK_MS - self.now);
+        assert!(self.has_lease(id), "a lease has expired while its keep-alive waited for the disks");
+        false
     }
 
     /// The others have restarted since that member died, so they have never heard which program it runs.

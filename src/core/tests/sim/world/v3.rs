@@ -124,8 +124,12 @@ impl World {
             }
             _ => {}
         }
-        let user = ["", "client"][number % 2].into();
-        let write = command.map(|command| Write { user, ..Write::new(command) });
+        let mut write = command.map(Write::new);
+        // The second client has logged in, so a change of the users can refuse its writes.
+        if let (Some(write), Some(replica), 1) = (&mut write, &self.members[at].replica, number) {
+            (write.user, write.writable) = ("client".into(), Some(vec![KeyRange::all()]));
+            write.auth_revision = Some(replica.state().auth.revision);
+        }
         let input = write.map_or(Input::Read { token }, |write| Input::WriteV3 { token, write });
         self.members[at].inputs.push(input);
     }
