@@ -73,3 +73,26 @@ fn trusts(node: &RaftNode, proof: &RecoveryProof) -> bool {
             && info.peer_urls.iter().any(|url| proof.peer_urls.contains(url))
     })
 }
+
+#[cfg(test)]
+#[test]
+fn two_recoveries_are_rivals_only_if_neither_descends_from_the_other() {
+    // Each recovery abandons one member, which has the id of the recovery.
+    let later = |id: u64, removed: &[u64]| {
+        let membership = crate::proto::state::Membership { removed: removed.to_vec(), ..Default::default() };
+        let report = Report { membership: Some(membership), ..Report::default() };
+        LaterRecovery {
+            member: 9,
+            recovery: Recovery { id, abandoned: vec![id], ..Recovery::default() },
+            report,
+        }
+    };
+    for (one, other, are_rivals) in [
+        (later(1, &[1]), later(2, &[2]), true),
+        (later(1, &[1]), later(2, &[1, 2]), false),
+        // Empty members that wait for the data of the same recovery.
+        (later(1, &[]), later(1, &[]), false),
+    ] {
+        assert_eq!([one.rivals(&other), other.rivals(&one)], [are_rivals; 2], "{one:?} {other:?}");
+    }
+}

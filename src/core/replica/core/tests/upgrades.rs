@@ -151,3 +151,35 @@ fn after_the_upgrade_an_older_program_is_refused_even_if_no_new_command_was_used
     net.change(leader, add(4)).unwrap();
     assert_eq!(create_in_order(&mut net, follower), Ok(()));
 }
+
+/// Member 3 is absent. Before [`ORIGINS_VERSION`], only its pings show that its votes would carry the note.
+#[test]
+fn no_keep_alive_is_answered_early_while_a_voter_may_run_a_release_without_notes() {
+    use crate::store::v3::{Command, Write};
+    let is_answered = |net: &mut Net, command| {
+        net.replies.clear();
+        net.step(net.leader(), Input::WriteV3 { token: Token(3), write: Write::new(command) });
+        net.run(9);
+        net.replies.iter().any(|(_, reply)| matches!(reply, Reply::WriteV3 { result: Ok(_), .. }))
+    };
+    let older = ORIGINS_VERSION - 1;
+    for (version, was_heard, is_early) in
+        [(older, false, false), (older, true, true), (ORIGINS_VERSION, false, true)]
+    {
+        let mut net = Net::with_programs(&[version; 3]);
+        net.cut.insert(3);
+        net.run(40);
+        for id in [1, 2] {
+            net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+            net.run(5);
+        }
+        assert!(is_answered(&mut net, Command::Grant { id: 5, ttl: 20 }));
+        if was_heard {
+            net.cut.clear();
+            net.run(10);
+            net.cut.insert(3);
+        }
+        net.full.insert(3 - net.leader(), vec![]);
+        assert_eq!(is_answered(&mut net, Command::KeepAlive(5)), is_early, "version {version}, {was_heard}");
+    }
+}

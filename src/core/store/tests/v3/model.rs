@@ -117,7 +117,7 @@ impl Model {
 
     pub(super) fn range(&self, range: &Range) -> Result<Answer, Error> {
         let state = match range.revision {
-            0 => &self.present,
+            ..=0 => &self.present,
             old if old < self.compacted => return Err(Error::Compacted),
             old => self.past.get(&old).ok_or(Error::FutureRevision)?,
         };
@@ -189,6 +189,7 @@ impl Model {
                 {
                     return Err(Error::KeyNotFound);
                 }
+                Op::Range(range) if range.revision < self.compacted.min(0) => return Err(Error::Compacted),
                 Op::Range(range) => drop(self.range(range)?),
                 _ => {}
             }

@@ -69,7 +69,11 @@ impl Requests {
     fn range(&mut self) -> Range {
         Range {
             keys: self.keys(),
-            revision: self.revision(2),
+            revision: if self.one_in(20) {
+                self.pick(&[-1, -2, i64::MIN, i64::MAX])
+            } else {
+                self.revision(2)
+            },
             limit: self.pick(&[0, 0, 1, 3]),
             sort_by: self.pick(&[
                 SortBy::Key,
