@@ -55,7 +55,6 @@ const REQUIRED: &[&str] = &[
     "alarms: a peer with a new history",
     "careless restores",
     "cas refused",
-    "changes refused: no quorum",
     "checkpoint failed",
     "checkpoint newest damaged",
     "clock jumps",
@@ -181,6 +180,7 @@ const CONDITIONS: &[(Scenario, &[&str])] = &[
             "v3 reads of hundreds of keys",
             "v3 watches behind thousands of events",
             // Membership.
+            "changes refused: no quorum",
             "changes with a voter that missed the roll call",
             // The parts of a saved state.
             "saved: flat keys",
@@ -216,7 +216,6 @@ const RARE: &[&str] = &[
     "alarms: a peer with a new history",
     "blocked client ports",
     "blocked peer ports",
-    "changes refused: no quorum",
     "install torn",
     "keys not dropped: snapshot unneeded",
     "long silences of the service",

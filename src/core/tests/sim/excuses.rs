@@ -46,7 +46,7 @@ excuses! {
     UnclearMajority: "The voters may change, or one must wait. The phase with a healed majority moves to the end of the run.",
         [Faults 68, Restored 65, ShortMemory 85, Fleet 60];
     NoMajorityAtEnd: "The same holds after the cluster has converged, so that phase is skipped.",
-        [Faults 8, Restored 11, ShortMemory 8, Fleet 16];
+        [Faults 4, Restored 14, ShortMemory 6, Fleet 13];
     RefusedCopy: "The leader has refused a write that the network has duplicated. The other copy may be applied.",
         [Faults 2, Restored 2, ShortMemory 2, Fleet 2];
 

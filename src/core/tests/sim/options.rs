@@ -364,7 +364,8 @@ impl Options {
         let (first, is_calm) = (Error::ALL[(seed % 5) as usize], seed.is_multiple_of(3));
         // This error needs a token that leads to strangers, and an old cluster that still lists the survivor.
         let misses = matches!(first, Error::MissesRecovery);
-        let (has_list, fleet) = (seed % 2 == 1 && !misses, self.clone().with_fleet(seed));
+        let has_list = matches!(first, Error::EmptiesList) || (seed % 2 == 1 && !misses);
+        let fleet = self.clone().with_fleet(seed);
         let unless_calm = |value: u32| if is_calm { 0 } else { value };
         Self {
             errors: Some(Errors { has_list, is_calm, first }),

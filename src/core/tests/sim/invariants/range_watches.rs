@@ -20,8 +20,9 @@ pub struct RangeWatcher {
 
 impl RangeWatcher {
     pub fn new() -> Self {
-        let ranges =
-            [KeyRange::all(), KeyRange::prefix("/shared/".into()), KeyRange::single("/shared/0".into())];
+        // Equal watches can share a batch.
+        let shared = KeyRange::prefix("/shared/".into());
+        let ranges = [KeyRange::all(), shared.clone(), shared, KeyRange::single("/shared/0".into())];
         let watches = (0..).zip(ranges.map(|keys| (keys, 1))).collect();
         Self { at: None, hub: WatchHub::default(), stream: StreamId::default(), watches }
     }
@@ -62,7 +63,9 @@ impl RangeWatcher {
                     let mut changes: Vec<_> = batch.events().map(change).collect();
                     deliver(&mut changes);
                     coverage.note("v3 events");
-                    self.received(id, batch.revision, &changes, known);
+                    for id in [id].into_iter().chain(self.hub.take_sharers(self.stream, &batch)) {
+                        self.received(id, batch.revision, &changes, known);
+                    }
                 }
                 Next::Item(WatchItem::Progress { revision, .. }) => {
                     assert!(revision >= store.revision(), "progress is older than a read");
@@ -79,6 +82,18 @@ impl RangeWatcher {
                 Next::Searching => {}
                 Next::Idle | Next::Closed => return self.check_idle(store, known),
             }
+        }
+        for (id, taken) in self.hub.taken_revisions(self.stream) {
+            let (keys, next) = &self.watches[&id];
+            assert_eq!(known.changes(keys, *next, taken), [], "these events count as taken");
+        }
+    }
+
+    /// Cancels one watch, and adds it again where it has stopped.
+    pub fn renew_watch(&mut self, store: &Store, id: i64) {
+        if let Some((keys, next)) = self.watches.get(&id) {
+            assert!(self.hub.cancel(self.stream, id));
+            assert!(self.hub.add(self.stream, store.revisions(), id, keys.clone(), *next));
         }
     }
 

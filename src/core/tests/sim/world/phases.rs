@@ -4,9 +4,10 @@
 use super::{TICK_MS, World};
 use crate::excuses::Excuse;
 use crate::invariants::same_state::SameState;
-use quorate_core::replica::Replica;
+use quorate_core::replica::{MemberChange, Presence, Replica};
 use raft::eraftpb::EntryType;
 use rand::RngExt as _;
+use rand::seq::IteratorRandom as _;
 use std::collections::BTreeSet;
 
 /// A write without an answer is sent to another member after this time, because a member that
@@ -29,12 +30,13 @@ impl World {
         self.run_majority(Excuse::UnclearMajority);
     }
 
-    /// Counts `if_unclear` instead, unless enough voters agree on the membership.
-    fn run_majority(&mut self, if_unclear: Excuse) {
+    /// Returns the majority. Counts `if_unclear` instead, unless enough voters agree on the membership.
+    fn run_majority(&mut self, if_unclear: Excuse) -> Option<BTreeSet<u64>> {
         let (mut ids, voters) = self.agreed_voters().unwrap_or_default();
         let count = voters / 2 + 1;
         if ids.len() < count {
-            return self.excuse(if_unclear);
+            self.excuse(if_unclear);
+            return None;
         }
         let mut core = BTreeSet::new();
         while core.len() < count {
@@ -58,10 +60,11 @@ impl World {
         }
         let took = match self.wait_for_write() {
             Ok(took) => took,
-            Err(_) if self.may_have_forked => return,
+            Err(_) if self.may_have_forked => return None,
             // A larger majority must refute the lie itself.
             Err(_) if count == 1 && core.iter().all(|id| self.is_suspended_by_lie(*id)) => {
-                return self.excuse(Excuse::OnlyVoterDeceived);
+                self.excuse(Excuse::OnlyVoterDeceived);
+                return None;
             }
             Err(problem) => panic!("a healed majority {problem}"),
         };
@@ -79,15 +82,32 @@ impl World {
             self.coverage.note(names[kind]);
             self.coverage.note("majority healed, a voter left out");
         }
+        Some(core)
     }
 
     /// Runs that phase in a cluster that has converged, if it was skipped. A fleet always repeats it. Right
     /// after the faults, its living voters are nearly always a bare majority, so that none can be left out.
     pub fn reduce_to_majority(&mut self) {
         let is_due = self.options.replace_every_ms > 0 || self.excuses.has(Excuse::UnclearMajority);
-        if is_due && !self.may_have_forked {
-            self.run_majority(Excuse::NoMajorityAtEnd);
+        if is_due
+            && !self.may_have_forked
+            && let Some(majority) = self.run_majority(Excuse::NoMajorityAtEnd)
+        {
+            self.take_voter_from(&majority);
         }
+    }
+
+    /// A voter of a bare majority leaves, or the operator removes it. That must fail if the others are no quorum,
+    /// which `invariants::roll_calls` checks.
+    fn take_voter_from(&mut self, majority: &BTreeSet<u64>) {
+        let id = *majority.iter().choose(&mut self.rng).expect("a majority has a voter");
+        let at = (id - 1) as usize;
+        if self.heals() {
+            self.begin_departure(at, Presence::Leaving, true);
+        } else {
+            self.change(at, MemberChange::Remove { id });
+        }
+        self.step_for(3 * self.options.election_ticks * TICK_MS);
     }
 
     pub(super) fn heal_all(&mut self) {

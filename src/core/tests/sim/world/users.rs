@@ -42,11 +42,11 @@ fn change(auth: &mut Auth, name: &str, rng: &mut ChaCha8Rng) -> Result<(), AuthE
         0 => auth.enable(Permissions::all()),
         1 if auth.users.contains_key(name) => auth.delete_user(name),
         1 | 2 => auth.create_user(name, Some(text), rng.random_bool(0.5).then(|| vec![role])).map(drop),
-        _ if !auth.roles.contains_key(&role) => {
-            auth.create_role(&role, Permissions::new(Some(vec![text]), None))
-        }
         _ if rng.random_range(0..4) == 0 => auth.delete_role(&role),
         _ => {
+            if !auth.roles.contains_key(&role) {
+                auth.create_role(&role, Permissions::new(Some(vec![text.clone()]), None))?;
+            }
             let grant =
                 Grant { keys: KeyRange::new(text.as_bytes(), b"/z"), read: true, write: rng.random() };
             auth.roles.update(&role, |role| role.grant(grant));

@@ -221,6 +221,9 @@ impl World {
         let Some(view) = &member.view else { return };
         if connected.is_none() {
             watcher.connect(view);
+        } else {
+            // Most of these ids do not exist.
+            watcher.renew_watch(view, self.rng.random_range(0..40));
         }
         let count = [2, usize::MAX][self.rng.random_range(0..2)];
         let bug = self.options.bug;
