@@ -159,8 +159,7 @@ impl ChangeQueue {
         self.roll_calls.call(node, effects, Subject::Removal);
         let remaining = node.voters().iter().copied().filter(|id| *id != change.member);
         if let Err(refusal) = self.check_quorum_of(node, remaining, node.config().strict_reconfig) {
-            let may_change = !self.roll_calls.is_over(node) && refusal.reason() == RefusalReason::NoQuorum;
-            return if may_change { Decision::Wait } else { Decision::Refuse(refusal) };
+            return if self.roll_calls.is_over(node) { Decision::Refuse(refusal) } else { Decision::Wait };
         }
         if change.member == node.id() {
             return Decision::TransferLeadership;
@@ -169,7 +168,7 @@ impl ChangeQueue {
     }
 
     /// Checks that a quorum of these voters has answered the roll call and can vote. Unless the check
-    /// `is_strict`, one voter is enough, even if it has not answered.
+    /// `is_strict`, it always passes. The state itself refuses to lose its last voter.
     fn check_quorum_of(
         &self,
         node: &RaftNode,
@@ -180,9 +179,6 @@ impl ChangeQueue {
         for id in voters {
             count += 1;
             reachable += u32::from(self.roll_calls.is_present(id) && !lacks_acknowledged_entries(node, id));
-        }
-        if count == 0 {
-            return Err(Refusal { reason: RefusalReason::LastVoter.into(), ..Refusal::default() });
         }
         if is_strict && reachable <= count / 2 {
             return Err(Refusal {

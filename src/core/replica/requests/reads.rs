@@ -256,6 +256,23 @@ mod tests {
     }
 
     #[test]
+    fn only_the_context_of_a_round_that_has_begun_confirms_reads() {
+        let mut reads = Reads::new(9, MS * 100);
+        reads.add(Token(1), 1, Duration::ZERO, MS * 7000);
+        let context = reads.begin(MS).unwrap();
+        // The session comes first, and the number of the round last.
+        for changed in [0, context.len() - 1] {
+            let mut other = context.clone();
+            other[changed] += 1;
+            reads.confirm(&other, 10);
+        }
+        reads.confirm(&context[..context.len() - 1], 10);
+        assert_eq!(ready(&mut reads, 10), Vec::<u64>::new());
+        reads.confirm(&context, 10);
+        assert_eq!(ready(&mut reads, 10), vec![1]);
+    }
+
+    #[test]
     fn a_shared_read_counts_with_all_its_clients() {
         let mut reads = Reads::new(9, MS * 100);
         reads.add(Token(1), 100, MS, MS * 7000);

@@ -113,6 +113,21 @@ fn a_member_with_writes_that_the_others_lost_raises_the_alarm_and_keeps_them() {
 }
 
 #[test]
+fn only_a_disabled_check_lets_an_operator_remove_the_quorum() {
+    for strict in [true, false] {
+        let mut net = Net::founded(1..=3);
+        net.strict = strict;
+        (1..=3).for_each(|id| net.restart_unchanged(id));
+        net.run(40);
+        let (leader, [dead, removed]) = (net.leader(), super::recovery::followers(&net));
+        net.cut.insert(dead);
+        net.step(leader, Input::Change { token: Token(1), change: MemberChange::Remove { id: removed } });
+        net.run(20);
+        assert_eq!(net.members[&leader].state().members.contains_key(&removed), strict);
+    }
+}
+
+#[test]
 fn a_removal_right_after_a_death_is_refused() {
     let mut net = Net::founded(1..=3);
     let (leader, [dead, live]) = (net.leader(), followers(&net));

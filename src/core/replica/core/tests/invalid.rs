@@ -69,6 +69,7 @@ fn a_snapshot_with_one_wrong_field_is_invalid() {
     let (net, id, base) = follower();
     let (node, (_, valid)) = (&net.members[&id].node, snapshot(&net.members[&id], base));
     assert!(is_valid_snapshot(node, &valid));
+    assert!(!is_valid_snapshot(node, &Message { msg_type: MsgAppend, ..valid.clone() }));
     let positions: [Damage<SnapshotMetadata>; 4] =
         [|it| it.term -= 1, |it| it.term += 1, |it| it.index = 0, |it| it.index = u64::MAX];
     for (row, damage) in positions.into_iter().enumerate() {
@@ -109,6 +110,42 @@ fn a_snapshot_must_be_the_state_that_its_message_announces() {
         let mut both = valid.clone();
         damage(&mut both);
         assert!(!announces_state(node, &both.1, &both.0), "row {row}");
+    }
+}
+
+#[test]
+fn the_snapshot_of_a_newer_release_stops_the_member_instead_of_replacing_its_state() {
+    let (mut net, id, base) = follower();
+    let (mut state, message) = snapshot(&net.members[&id], base.clone());
+    state.command_version += 1;
+    net.step(id, Input::Snapshot { message: message.into(), state: state.into() });
+    assert_eq!((net.members[&id].state().applied.index, net.unreadable), (base.index, [id].into()));
+}
+
+/// A member would be left without keys if `raft` then ignored the snapshot.
+#[test]
+fn keys_stay_if_one_condition_for_installing_the_snapshot_fails() {
+    for obstacle in ["none", "suspended", "unlisted", "candidate", "has the entry"] {
+        let (mut net, id, base) = follower();
+        let (mut state, mut message) = snapshot(&net.members[&id], base.clone());
+        net.cut.insert(id);
+        match obstacle {
+            "suspended" => net.members.get_mut(&id).unwrap().suspend_for(net.now, [base.from].into()),
+            "unlisted" => {
+                state.membership.voters.retain(|voter| *voter != id);
+                message.mut_snapshot().mut_metadata().set_conf_state(state.membership.clone());
+            }
+            "candidate" => net.run(30),
+            "has the entry" => {
+                let entries =
+                    vec![Entry { index: base.index + 1, term: base.term, ..Entry::default() }].into();
+                let messages = vec![Message { msg_type: MsgAppend, entries, ..base }];
+                net.step(id, frame(message.from, Outgoing { messages, ..Outgoing::default() }));
+            }
+            _ => {}
+        }
+        let dropped = net.members.get_mut(&id).unwrap().drop_keys(&message, &state);
+        assert_eq!(matches!(dropped, DroppedKeys::Unneeded), obstacle != "none", "{obstacle}");
     }
 }
 

@@ -199,3 +199,13 @@ fn nodes_that_a_range_does_not_show_count_towards_the_limit_of_a_transaction() {
         }
     }
 }
+
+#[test]
+fn a_transaction_with_one_invalid_key_changes_nothing() {
+    for (key, error) in [("", Error::EmptyKey), ("/_etcd/k", Error::PermissionDenied)] {
+        let mut store = started();
+        let success = ["/valid", key].map(|key| Op::Put(Put { key: bytes(key), ..Put::default() })).into();
+        assert_eq!(apply(&mut store, Command::Txn(Txn { success, ..Txn::default() })).err(), Some(error));
+        assert_eq!((store.revision(), store.pair_count()), (1, 0));
+    }
+}
