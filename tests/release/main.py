@@ -24,7 +24,7 @@ STEPS = {
     **steps_of("tests/release/steps", "advisories oldest_rust semver publish"),
     "ci": ".ci/run",
     "busy": "tests/busy.py",
-    **steps_of("tests/release/steps", "seeds mutants"),
+    **steps_of("tests/release/steps", "seeds coverage mutants"),
     **steps_of("tests/run", "optimized disk_states comparisons all_checks million benchmarks fleets etcd_suites hosts node limits"),
     **steps_of("tests/run", "guest_unlocked"),
     **steps_of("tests/installation", "git packages crate", "install_"),

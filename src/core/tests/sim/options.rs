@@ -457,9 +457,9 @@ impl Options {
         }
     }
 
-    /// The same members, for `world::overload`.
+    /// The same members, for `world::overload`. Its model of the services needs each member to run.
     pub fn with_overload(self) -> Self {
-        Self { overload: true, network: None, ..self.with_slow_network(0) }
+        Self { overload: true, network: None, restore_every_ms: 0, ..self.with_slow_network(0) }
     }
 
     /// Lets accidents happen in each run.
