@@ -9,7 +9,7 @@ use crate::fleet::{Claim, Token as DiscoveryToken};
 use crate::member::ids;
 use crate::replica::{
     CommandVersions, Effect, HealingSettings, Input, LogPosition, LogWrite, MemberChange, MemberInfo,
-    Participation, Recovered, Replica, ReplicaConfig, Reply, State, Token,
+    Participation, Recovered, Replica, ReplicaConfig, Reply, State, Thresholds, Token,
 };
 use crate::store::{Command, HistoryLimits, Key};
 use raft::eraftpb::{Entry, HardState};
@@ -102,6 +102,7 @@ impl World {
             log_held_bytes: u64::MAX,
             quota_bytes: 0,
             versions: CommandVersions::default(),
+            thresholds: Thresholds::DEFAULT,
         };
         let (state, entries, hard_state) =
             (data.state.clone(), data.entries.clone(), data.hard_state.clone());
