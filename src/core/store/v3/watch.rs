@@ -60,6 +60,7 @@ pub enum WatchItem {
     Compacted {
         id: i64,
         oldest: i64,
+        keys: Arc<KeyRange>,
     },
     /// The watch, or all watches of the stream, have got everything up to `revision`.
     Progress {
@@ -145,10 +146,11 @@ impl Stream {
         self.queued_bytes -= entry.bytes();
         let watch = self.watches.get_mut(&id)?;
         let oldest = history.counters.oldest;
+        let compacted = |oldest: i64| WatchItem::Compacted { id, oldest, keys: Arc::clone(&watch.keys) };
         let (revision, revisions) = match entry {
             Entry::Live(revision, _) => (revision.number, vec![revision]),
-            Entry::Compacted(oldest) => return Some(WatchItem::Compacted { id, oldest }),
-            Entry::ReadHistory if watch.next < oldest => return Some(WatchItem::Compacted { id, oldest }),
+            Entry::Compacted(oldest) => return Some(compacted(oldest)),
+            Entry::ReadHistory if watch.next < oldest => return Some(compacted(oldest)),
             Entry::ReadHistory => {
                 let mut found = Vec::new();
                 for _ in 0..BLOCKS_PER_TURN {

@@ -11,7 +11,7 @@ fn drain(hub: &mut WatchHub, stream: StreamId) -> Vec<String> {
             Next::Item(WatchItem::Events { id, batch }) => {
                 items.push(format!("{id}: {} up to {}", batch.events().count(), batch.revision));
             }
-            Next::Item(WatchItem::Compacted { id, oldest }) => {
+            Next::Item(WatchItem::Compacted { id, oldest, .. }) => {
                 items.push(format!("{id}: compacted {oldest}"));
             }
             Next::Item(WatchItem::Progress { revision, .. }) => items.push(format!("progress {revision}")),

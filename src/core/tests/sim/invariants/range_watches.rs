@@ -72,7 +72,7 @@ impl RangeWatcher {
                     coverage.note("v3 progress");
                     self.progress(revision, known);
                 }
-                Next::Item(WatchItem::Compacted { id, oldest }) => {
+                Next::Item(WatchItem::Compacted { id, oldest, .. }) => {
                     let (keys, next) = self.watches.get_mut(&id).expect("the watch exists");
                     assert!(*next < oldest, "revision {next} is not compacted");
                     coverage.note("v3 watches compacted");

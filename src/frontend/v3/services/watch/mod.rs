@@ -90,8 +90,8 @@ struct Session {
 
 struct Watch {
     options: Options,
-    /// The key, if the request had no `range_end`.
-    single_key: Option<Bytes>,
+    /// Whether the request had no `range_end`.
+    is_single: bool,
     /// Whether it got no event since the last tick of the progress timer.
     is_idle: bool,
     resumption: Resumption,
@@ -102,7 +102,7 @@ struct Watch {
 impl Watch {
     /// Whether its user still has the right to its keys.
     fn may_read(&mut self, member: &Handle, keys: &KeyRange) -> bool {
-        let end = if self.single_key.is_some() { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
+        let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
         self.permit.still(member, |permit| permit.allows_range(Access::Read, keys.start(), end))
     }
 }
@@ -225,8 +225,7 @@ impl Session {
         self.call.observed.key(&key);
         let is_allowed = |permit: &Permit| permit.allows_range(Access::Read, &key, &range_end);
         let (view, permit) = self.call.read(Consistency::Local, &is_allowed).await?;
-        let (single_key, key_bytes) =
-            (range_end.is_empty().then(|| key.clone()), 2 * key.len() + range_end.len());
+        let (is_single, key_bytes) = (range_end.is_empty(), 2 * key.len() + range_end.len());
         let keys = KeyRange::new(key, range_end);
         if keys.is_empty() {
             return Ok(self.refusal("mvcc: watcher range is empty"));
@@ -242,7 +241,7 @@ impl Session {
         let options = Options::of(request, view.store.revisions().counters().compacted);
         let permit = permit.into();
         self.watches
-            .insert(id, Watch { options, single_key, is_idle: true, resumption, permit, _counted: counted });
+            .insert(id, Watch { options, is_single, is_idle: true, resumption, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
 
@@ -276,13 +275,13 @@ impl Session {
     }
 
     /// Lets a watch of one key skip the revisions that this member has dropped, if it has missed nothing.
-    fn continue_if_unchanged(&mut self, id: i64) -> bool {
-        let Some(Watch { single_key: Some(key), resumption, options, .. }) = self.watches.get(&id) else {
+    fn continue_if_unchanged(&mut self, id: i64, keys: &KeyRange) -> bool {
+        let Some(Watch { is_single: true, resumption, options, .. }) = self.watches.get(&id) else {
             return false;
         };
         let Some(view) = self.call.app.member.try_read() else { return false };
-        resumption.has_missed_nothing(&view.store, key, options.puts)
-            && self.items.add(&view.store, id, KeyRange::single(key.clone()), 0)
+        resumption.has_missed_nothing(&view.store, keys.start(), options.puts)
+            && self.items.add(&view.store, id, keys.clone(), 0)
     }
 
     fn notify_idle_watches(&mut self) {
@@ -304,8 +303,8 @@ impl Session {
                 self.watches.values_mut().for_each(|watch| watch.resumption.told = revision);
                 Some(response(&self.call, NO_ID, revision))
             }
-            WatchItem::Compacted { id, .. } if self.continue_if_unchanged(id) => None,
-            WatchItem::Compacted { id, oldest } => self.cancel_as_compacted(id, oldest),
+            WatchItem::Compacted { id, keys, .. } if self.continue_if_unchanged(id, &keys) => None,
+            WatchItem::Compacted { id, oldest, .. } => self.cancel_as_compacted(id, oldest),
             WatchItem::Events { id, batch } => {
                 let has_others = self.watches.len() > 1;
                 let later_ids = if has_others { self.items.take_sharers(&batch) } else { Vec::new() };
