@@ -18,6 +18,7 @@ NOT_RUN = {
     "etcd:\n": "tests/node/run gives kubeadm this configuration.",
     "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes": "tests/node/run saves a snapshot like this.",
     "cargo install": ".ci/run runs this command.",
+    "tests/model/run": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
     "quorate ctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
