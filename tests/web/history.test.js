@@ -37,6 +37,12 @@ async function choose(name, text) {
   await press("Show");
 }
 
+/** A new route replaces the form a moment after the click, and drops what was typed into the old one. */
+async function chooseFirstKey(text) {
+  await page.getByText("Type the whole name of a key").waitFor();
+  await choose("Key", text);
+}
+
 async function expectTexts(locator, expected) {
   await until(async () => JSON.stringify(await locator.allTextContents()) === JSON.stringify(expected)).catch(() => {});
   assert.deepEqual(await locator.allTextContents(), expected);
@@ -91,7 +97,7 @@ test("the command of the page brings a deleted key back", async () => {
     await put(key, "old");
     const { revision } = (await call("kv/deleterange", { key: btoa(key) })).header;
     await page.goto(`${url}/#/v3/history`);
-    await choose("Key", text);
+    await chooseFirstKey(text);
     await change(revision).getByRole("heading", { name: "Deleted" }).waitFor();
     const command = await change(revision).locator("dd code").textContent();
     execFileSync("bash", ["-c", command.replace("undo", "undo --yes")], { env, cwd: cluster.dir, stdio: "pipe" });
@@ -111,7 +117,7 @@ test("the changes of a deleted prefix are listed, and its command reverts one", 
   const range = { key: btoa("/gone/"), range_end: btoa("/gone0") };
   const { revision } = (await call("kv/deleterange", range)).header;
   await follow("History of a key");
-  await choose("Key", "/gone/");
+  await chooseFirstKey("/gone/");
   await follow("Show the changes of all keys that begin with this name");
   const newest = page.locator("table.changes tbody tr:first-child > :not([data-label=Time])");
   await expectTexts(newest, [revision, "–", "delete", "60", "/gone/<b>0"]);
@@ -162,7 +168,7 @@ test("prefixes are shown level by level with their quotas, and a user sees only 
   await expectTexts(rows("Largest prefixes"), a);
   await expectTexts(rows("Quotas"), a);
   await follow("History of a key");
-  await choose("Key", "t/b/k");
+  await chooseFirstKey("t/b/k");
   await page.getByText("or this user may not read it").waitFor();
   await choose("Key", "t/a/x/k");
   await expectTexts(page.locator(".diff span"), [`+ ${"v".repeat(93)}`]);
