@@ -119,9 +119,11 @@ def stuck_watch_thread(ctx):
         expect(is_running(victim.process.pid), "the watches have only moved at the exit")
         expect_stall(ctx, victim)
         expect("events to watchers has stalled" in ctx.http("GET", f"{victim.url}/v2/status").text, "the status does not name the thread")
+    # The member must accept a watch as soon as it reports health, because etcd's client gives one up after `no leader`.
+    eventually(victim.healthy, 30, "the member recovers", 0)
+    watch = watch_with_leader(ctx, victim, "grpc-go/1", b"/event")
     ctx.wait_healthy(members)
 
-    watch = watch_with_leader(ctx, victim, "grpc-go/1", b"/event")
     with frozen_core(victim, "watches"):
         clients.write()
         eventually(lambda: not is_running(victim.process.pid), 3 * STUCK, "the member exits", 0.2)

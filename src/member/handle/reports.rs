@@ -106,7 +106,9 @@ impl Handle {
             commit: now.committed,
             applied: now.applied,
             expired: known.expired,
+            // After a stall, clients are sent away until the next turn of the driver.
             healthy: now.healthy
+                && !self.is_cut_off()
                 && !running.alarms.stopped.initialized()
                 && *running.client_urls_known.borrow(),
             alarms: alarms.collect(),
