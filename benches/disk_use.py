@@ -3,7 +3,7 @@
 
     python3 benches/disk_use.py --quorate target/release/quorate --minutes 60
 
-Writes a CSV, a plot and a report to benches/results. Fails if a member ever needs more disk space than
+Writes a CSV, a plot and a report to --out. Fails if a member ever needs more disk space than
 4 x the size of all keys and values and of the v3 history + 256 MiB.
 """
 
@@ -190,7 +190,7 @@ def parse():
     parser.add_argument("--members", type=int, default=3, choices=(1, 3))
     parser.add_argument("--port", type=int, default=23000, help="the first of six ports")
     parser.add_argument("--data", help="directory for the members' data, on a real disk")
-    parser.add_argument("--out", default=str(pathlib.Path(__file__).parent / "results"))
+    parser.add_argument("--out", default="target")
     parser.add_argument("--argument", action="append", default=[], help="additional flag for the members, for example --argument=--snapshot-count=500")
     return parser.parse_args()
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws the figures of the README as bars, from the reports in benches/results.
+"""Writes the figures of the README from the reports in benches/results, and draws them as bars.
 
 With --check, it writes nothing, and fails if the picture or the table of the README differs from the reports.
 """
@@ -8,11 +8,25 @@ import argparse
 import dataclasses
 import html
 import pathlib
+import re
 import sys
+
+import tables
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 RESULTS = ROOT / "benches/results"
 PICTURE = RESULTS / "figures.svg"
+README = ROOT / "README.md"
+# The tables of `measure.py` from which the README's table takes its figures.
+REPORTS = {
+    "leases": "heartbeats.md",
+    "ttl-keys": "heartbeats.md",
+    "failures": "failures.md",
+    "v2": "v2-api.md",
+    "v3": "v3-api.md",
+    "embedded": "embedded.md",
+    "region": "network.md",
+}
 
 # In pixels. Each pair of bars has its own scale, on which the longer bar has the length BAR_MAX.
 WIDTH, MARGIN, BAR_LEFT, BAR_MAX, BAR_HEIGHT, ROW_HEIGHT, HEADING_HEIGHT = 860, 16, 350, 340, 16, 48, 36
@@ -40,29 +54,26 @@ class Figure:
 
 @dataclasses.dataclass(frozen=True)
 class Row:
+    """`table` is a key of `REPORTS`."""
+
+    table: str
     title: str
     note: str
     etcd: Figure
     quorate: Figure
 
 
-def table_rows(page: pathlib.Path) -> list[list[str]]:
-    """The rows of all tables of a page, without emphasis. An empty cell repeats the one above it."""
-    rows: list[list[str]] = []
-    for line in page.read_text(encoding="utf-8").splitlines():
-        if line.startswith("|"):
-            cells = [cell.strip(" *") for cell in line.split("|")[1:-1]]
-            above = rows[-1] if rows and len(rows[-1]) == len(cells) else cells
-            rows.append([cell or previous for cell, previous in zip(cells, above, strict=True)])
-    return rows
+def block(report: str, name: str) -> str:
+    """The part of a report that `measure.py NAME` writes."""
+    return tables.split_at_block((RESULTS / report).read_text(encoding="utf-8"), name)[1]
 
 
-def find_rows(report: str, *first_cells: str) -> list[list[str]]:
+def find_rows(name: str, *first_cells: str) -> list[list[str]]:
     """The remaining cells of the rows that begin with these cells."""
     count = len(first_cells)
-    rows = [row[count:] for row in table_rows(RESULTS / report) if tuple(row[:count]) == first_cells]
+    rows = [row[count:] for row in tables.rows_of(block(REPORTS[name], name)) if tuple(row[:count]) == first_cells]
     if not rows:
-        sys.exit(f"{RESULTS / report} has no row that begins with {first_cells}")
+        sys.exit(f"the table {name} has no row that begins with {first_cells}")
     return rows
 
 
@@ -71,7 +82,7 @@ def number(cell: str) -> float:
 
 
 def figure(cell: str) -> Figure:
-    """Reads a rate such as `3,528 (2,837–3,602)`, or a time such as `78.6 ms`. The range of the rounds is left out."""
+    """Reads a rate such as `3,528 (2,837 to 3,602)`, or a time such as `78.6 ms`. The range of the rounds is left out."""
     text, value = cell.partition(" (")[0], number(cell)
     if text.endswith(" ms"):
         value /= 1000
@@ -79,48 +90,70 @@ def figure(cell: str) -> Figure:
     return Figure(text, value)
 
 
-def compared(report: str, *first_cells: str) -> tuple[Figure, Figure]:
+def compared(name: str, *first_cells: str) -> tuple[Figure, Figure]:
     """The figures of etcd and Quorate in the first row that begins with these cells."""
-    etcd, quorate, *_ = find_rows(report, *first_cells)[0]
+    etcd, quorate, *_ = find_rows(name, *first_cells)[0]
     return figure(etcd), figure(quorate)
 
 
-def cpu_time_per_renewal(server: str) -> Figure:
-    """That of the largest fleet that has lost no service in any run."""
-    rows = find_rows("heartbeats.md", "`heartbeats`", server)
-    first_loss = min(number(services) for services, lost, *_ in rows if number(lost))
-    _, cpu_time = max((number(services), cpu_time) for services, _, _, cpu_time, *_ in rows if number(services) < first_loss)
-    return figure(cpu_time)
+def cpu_times_per_renewal(name: str, services: str | None = None) -> tuple[Figure, Figure]:
+    """Those of etcd and Quorate with this number of services, or else in their largest fleets that have lost none."""
 
+    def of(server: str) -> Figure:
+        times = {size: cpu_time for size, lost, _, cpu_time, *_ in find_rows(name, server) if not number(lost)}
+        return figure(times[services or max(times, key=number)])
 
-def capacity_for_heartbeats(server: str) -> Figure:
-    rates = [rate for _, _, rate, *_ in find_rows("heartbeats.md", "`heartbeats-v2`", server)]
-    return figure(max(rates, key=number))
+    return of("etcd"), of("Quorate")
 
 
 def read_reports() -> dict[str, list[Row]]:
     """The rows below each heading, in the order of the README."""
-    heartbeats = capacity_for_heartbeats("etcd 3.4"), capacity_for_heartbeats("Quorate")
-    renewals = cpu_time_per_renewal("etcd 3.7"), cpu_time_per_renewal("Quorate")
-    keep_alives = compared("network.md", "`cloud`: 2 ms, fsync 5 ms, 64 callers", "keep-alives per second there")
-    catch_up = "a member catches up with 1 GiB, beside 8 MiB/s of writes"
+
+    def outage(signal: str) -> tuple[Figure, Figure]:
+        return compared("failures", f"{signal} of the leader: time without a write")
+
+    lookups, keep_alives = compared("v2", "GET linearizable, 64 connections"), compared("region", "keep-alives per second at the leader")
     return {
-        "Longer is better": [
-            Row("heartbeats per second", "v2 with etcd 3.4, 900 connections", *heartbeats),
-            Row("lookups per second", "v2 with etcd 3.4, 64 connections", *compared("v2-api.md", "GET linearizable, 64 connections")),
-            Row("writes per second", "embedded, 63 tasks", *compared("embedded.md", "put", "63")),
-            Row("reads per second", "embedded, 63 tasks", *compared("embedded.md", "linearizable read", "63")),
-            Row("writes per second", "v3 on one machine, 64 clients", *compared("v3-api.md", "Put, 64 clients")),
-            Row("reads per second", "v3 on one machine, 64 clients", *compared("v3-api.md", "Range, 64 clients")),
-            Row("keep-alives per second", "2 ms apart, fsync of 5 ms, 64 callers", *keep_alives),
-        ],
         "Shorter is better": [
-            Row("CPU time per renewal", "services with leases of 10 s", *renewals),
-            Row("time without a write", "the leader is killed", *compared("failures.md", "`kill -9` of the leader: time without a write")),
-            Row("time without a write", "the leader freezes", *compared("failures.md", "SIGSTOP of the leader: time without a write")),
-            Row("time to catch up", "a member lacks 1 GiB", *compared("failures.md", catch_up)),
+            Row("leases", "CPU time per renewal", "10,000 services with leases of 10 s", *cpu_times_per_renewal("leases", "10,000")),
+            Row("leases", "CPU time per renewal", "the largest such fleet without a loss", *cpu_times_per_renewal("leases")),
+            Row("ttl-keys", "CPU time per heartbeat", "100,000 services with set --ttl 60", *cpu_times_per_renewal("ttl-keys", "100,000")),
+            Row("failures", "write outage", "the leader is killed", *outage("kill -9")),
+            Row("failures", "write outage", "the leader freezes", *outage("SIGSTOP")),
+        ],
+        "Longer is better": [
+            Row("v2", "lookups per second", "v2, 64 clients", *lookups),
+            Row("embedded", "writes per second", "embedded, 63 tasks", *compared("embedded", "put", "63")),
+            Row("embedded", "reads per second", "embedded, 63 tasks", *compared("embedded", "linearizable read", "63")),
+            Row("v3", "writes per second", "v3, 64 clients", *compared("v3", "Put, 64 clients")),
+            Row("v3", "reads per second", "v3, 64 clients", *compared("v3", "linearizable Range of one key, 64 clients")),
+            Row("region", "keep-alives per second", "2 ms apart, fsync of 5 ms, 64 callers", *keep_alives),
         ],
     }
+
+
+def common_caption() -> str:
+    """The table of the README must not mix versions or machines."""
+    captions = {name: block(report, name).strip().splitlines()[0] for name, report in REPORTS.items()}
+    if len({re.sub(r" and etcd [\d.]+", "", caption) for caption in captions.values()}) > 1:
+        sys.exit(f"the figures of the README have several versions or machines: run benches/measure.py {' '.join(REPORTS)}")
+    return captions["v3"]
+
+
+def readme(groups: dict[str, list[Row]]) -> str:
+    """The README with the figures of the reports."""
+    minutes = {command: number(time) for command, time, _ in tables.rows_of(block("build.md", "build"))[2:]}
+    version, machine = tables.found(r"Quorate (\S+), on (.+)\.$", block("build.md", "build")).groups()
+    demo, tests = minutes["`cargo build`"], minutes["`cargo test --no-run`"] + minutes["`cargo test`"]
+    times = f"With {version} on {machine}, the demo compiles for {demo:.0f} minutes, and the tests take [{tests:.0f} more]"
+    times += "(benches/results/build.md).\n"
+    rows = (
+        (f"[{row.title}](benches/results/{REPORTS[row.table]}): {row.note}", row.etcd.text, row.quorate.text)
+        for group in groups.values()
+        for row in group
+    )
+    page = tables.with_block(README.read_text(encoding="utf-8"), "build", times)
+    return tables.with_block(page, "figures", f"{common_caption()}\n\n{tables.table(tables.COMPARED, rows)}")
 
 
 def text(x: float, y: int, content: str, style: str = "label") -> str:
@@ -157,23 +190,23 @@ def draw(groups: dict[str, list[Row]]) -> str:
     return "\n".join([*head, *shapes, "</svg>\n"])
 
 
-def check(groups: dict[str, list[Row]]) -> None:
-    if PICTURE.read_text(encoding="utf-8") != draw(groups):
-        sys.exit(f"{PICTURE} is outdated: run benches/figures.py")
-    recorded = [[row.etcd.text, row.quorate.text] for rows in groups.values() for row in rows]
-    # The table of figures is the only one with three columns. Its first two rows are its head.
-    shown = [cells[1:] for cells in table_rows(ROOT / "README.md") if len(cells) == 3][2:]
-    if shown != recorded:
-        sys.exit(f"README.md has the figures\n{shown}\nbut the reports have\n{recorded}")
+def contents() -> dict[pathlib.Path, str]:
+    groups = read_reports()
+    return {PICTURE: draw(groups), README: readme(groups)}
+
+
+def write() -> None:
+    for path, content in contents().items():
+        path.write_text(content, encoding="utf-8")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--check", action="store_true", help="only compare")
-    if parser.parse_args().check:
-        check(read_reports())
-    else:
-        PICTURE.write_text(draw(read_reports()), encoding="utf-8")
+    if not parser.parse_args().check:
+        write()
+    elif outdated := [str(path) for path, content in contents().items() if path.read_text(encoding="utf-8") != content]:
+        sys.exit(f"{' and '.join(outdated)} must be written again: run benches/figures.py")
 
 
 if __name__ == "__main__":
