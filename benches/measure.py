@@ -132,7 +132,8 @@ def caption(measurement: Measurement) -> str:
 
 def run(measurement: Measurement, log: Path) -> bool:
     """Returns whether the benchmark has succeeded."""
-    variables = {"quorate": str(QUORATE), "etcd": measurement.etcd, "target": str(TARGET), "PATH": f"{os.environ['PATH']}:{TARGET}/conda/bin"}
+    path = f"{os.environ['PATH']}:{TARGET}/conda/bin"
+    variables = {"quorate": str(QUORATE), "etcd": measurement.etcd, "target": str(TARGET), "PATH": path}
     script = f"""scratch=$(mktemp --directory --tmpdir="$target"); trap 'rm -rf "$scratch"' EXIT\n{measurement.script}"""
     with log.open("w") as output:
         done = subprocess.run(

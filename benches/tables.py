@@ -112,7 +112,8 @@ def v2(output: str) -> str:
     pairs = zip(rates[::2], rates[1::2], strict=True)
     rows = [(etcd[0], readable(etcd[2]), readable(ours[2]), f"{etcd[5]} / {ours[5]}") for etcd, ours in pairs]
     others = ((title, *cells) for title, cells in compared(output).items() if not title.endswith("p99"))
-    return fsync(output) + table(("work", "etcd, requests/s", "Quorate, requests/s", "p99, etcd / Quorate"), rows) + "\n" + table(COMPARED, others)
+    head = ("work", "etcd, requests/s", "Quorate, requests/s", "p99, etcd / Quorate")
+    return fsync(output) + table(head, rows) + "\n" + table(COMPARED, others)
 
 
 def v3(output: str) -> str:
@@ -224,8 +225,8 @@ def dns(output: str) -> str:
     rates = re.findall(r"^(.+): (\S+) queries per second (.+)$", output, re.MULTILINE)
     delay, peak = found(r"\(at most (\S+ ms)\)", output)[1], found(r"memory of quorate dns: (.+)", output)[1]
     rows = ((server, f"{median} {spread}") for server, median, spread in rates)
-    change = f"Each new instance is in the answers of `quorate dns` within {delay} of the start of its write. The process needs at most {peak}.\n"
-    return table(("server", "queries per second"), rows) + "\n" + change
+    change = f"Each new instance is in the answers of `quorate dns` within {delay} of the start of its write."
+    return table(("server", "queries per second"), rows) + f"\n{change} The process needs at most {peak}.\n"
 
 
 def idle_fleet(output: str) -> str:
