@@ -101,16 +101,23 @@ def early_start(site):
 
 
 def late_network(site):
-    """A daemon that starts before its address exists does not stay open to other networks."""
+    """A daemon that starts before its address exists joins later, and does not stay open to other networks."""
     hosts = site.fleet()
     host = hosts[0]
     host.run("systemctl mask systemd-networkd-wait-online")
-    host.shut_down()
-    host.power_on(is_plugged=False).wait_until("curl --silent --fail http://127.0.0.1:4001/version")
-    host.plug_in()
-    site.wait_healthy(hosts)
-    listeners = "ss --no-header --listening --tcp --numeric 'sport = 4001 or sport = 7001' | awk '{ print $4 }'"
-    host.wait_until(listeners, ["127.0.0.1:4001", "10.0.0.1:7001"])
+
+    def boot_unplugged(sign_of_start):
+        host.shut_down()
+        host.power_on(is_plugged=False).wait_until(sign_of_start)
+        host.plug_in()
+        site.wait_healthy(hosts)
+        listeners = "ss --no-header --listening --tcp --numeric 'sport = 4001 or sport = 7001' | awk '{ print $4 }'"
+        host.wait_until(listeners, ["127.0.0.1:4001", "10.0.0.1:7001"])
+
+    # With `auto`, the daemon cannot know its next address. systemd must restart it more often than its default limit allows.
+    boot_unplugged("[ $(journalctl --boot --unit=quorate | grep --count 'auto finds no address') -gt 10 ]")
+    host.run(f"sed --in-place 's/^ETCD_PEER_ADDR=auto/ETCD_PEER_ADDR={host.address}:7001/' /etc/default/quorate")
+    boot_unplugged("curl --silent --fail http://127.0.0.1:4001/version")
 
 
 def clone(site):
