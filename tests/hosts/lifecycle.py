@@ -116,6 +116,7 @@ def late_network(site):
 
     # With `auto`, the daemon cannot know its next address. systemd must restart it more often than its default limit allows.
     boot_unplugged("[ $(journalctl --boot --unit=quorate | grep --count 'auto finds no address') -gt 10 ]")
+    expect("is -peer-addr or" not in host.log("quorate"), "the log asks for a setting that is there")
     host.run(f"sed --in-place 's/^ETCD_PEER_ADDR=auto/ETCD_PEER_ADDR={host.address}:7001/' /etc/default/quorate")
     boot_unplugged("curl --silent --fail http://127.0.0.1:4001/version")
 
