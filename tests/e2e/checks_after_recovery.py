@@ -247,6 +247,7 @@ def go_back(ctx, machines, without_old_data=()):
     for machine in without_old_data:
         machine.kill()
         (machine.data / "member/notes/superseded").unlink(missing_ok=True)
+        machine.argv += ["-peers", ",".join(f"{other.host}:{other.peer_port}" for other in machines)]
         machine.start()
     return named_survivor(ctx, [machine.start() for machine in machines])
 
