@@ -75,8 +75,8 @@
 //! - **Logs** are events of `tracing`, inside a span `member` with the name. Where one names a flag, such
 //!   as `-force-new-cluster`, use the field of [`Config`] with that name.
 //! - **Systems.** Linux on x86-64 and aarch64. macOS is only for development: the Rust code passes
-//!   `cargo check` for it, but has never run there, and its log would not survive a power cut. On Apple
-//!   silicon, the crate `raft` needs a `protoc` 3.x in `PROTOC`.
+//!   `cargo check` for it, but has never run there. On Apple silicon, the crate `raft` needs a
+//!   `protoc` 3.x in `PROTOC`.
 //!
 //! The dependencies can affect your build:
 //!
