@@ -103,6 +103,11 @@ impl Confirmations {
         }
     }
 
+    /// Whether this request is a keep-alive that has no answer yet.
+    pub fn is_keep_alive(&self, token: Token) -> bool {
+        self.keep_alives.contains_key(&token)
+    }
+
     pub fn sent(&mut self, now: u64, member: u64, frame: &Outgoing) {
         for message in &frame.messages {
             match message.get_msg_type() {

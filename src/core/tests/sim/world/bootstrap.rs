@@ -4,23 +4,42 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::excuses::Excuse;
-use quorate_core::replica::Reply;
+use quorate_core::proto::peer::signal::Kind;
+use quorate_core::replica::{Outgoing, Reply};
+use std::fmt::Debug;
 
 impl World {
     /// Call for each reply, in every scenario and also after a split brain.
     pub(super) fn check_protection(&mut self, at: usize, reply: &Reply) {
-        let is_written = matches!(
-            reply,
-            Reply::Write { result: Ok(_), .. }
-                | Reply::WriteV3 { result: Ok(_), .. }
-                | Reply::AuthChanged { applied: true, .. }
-        );
-        let Some(replica) = self.members[at].replica.as_ref().filter(|_| is_written) else { return };
+        let is_written = match reply {
+            Reply::Write { result: Ok(_), .. } | Reply::AuthChanged { applied: true, .. } => true,
+            // A renewed lease is in the state of this member, or in that of the leader that has answered.
+            Reply::WriteV3 { token, result: Ok(applied) } => {
+                applied.ttl <= 0 || !self.invariants.confirmations.is_keep_alive(*token)
+            }
+            _ => false,
+        };
+        if is_written {
+            self.check_founding(at, reply);
+        }
+    }
+
+    /// Call for each frame. The leader answers the keep-alives of a member that is behind, even behind the founding.
+    pub(super) fn check_protection_of_renewals(&mut self, at: usize, frame: &Outgoing) {
+        for signal in &frame.signals {
+            if let Some(Kind::Renewed(renewed)) = &signal.kind {
+                self.check_founding(at, renewed);
+            }
+        }
+    }
+
+    fn check_founding(&mut self, at: usize, answer: &dyn Debug) {
+        let Some(replica) = &self.members[at].replica else { return };
         if !replica.state().foundings.is_empty() || self.options.black_box {
             return;
         }
         let began_with_older_binaries = self.options.upgrades || self.has_bug(Bug::FoundingsAlike);
-        assert!(began_with_older_binaries, "another bootstrap could overwrite this write: {reply:?}");
+        assert!(began_with_older_binaries, "another bootstrap could overwrite this write: {answer:?}");
         self.excuse(Excuse::OlderBootstrap);
     }
 }
