@@ -103,9 +103,9 @@ impl Confirmations {
         }
     }
 
-    /// Whether this request is a keep-alive that has no answer yet.
-    pub fn is_keep_alive(&self, token: Token) -> bool {
-        self.keep_alives.contains_key(&token)
+    /// The lease of a keep-alive that has no answer yet.
+    pub fn lease_of(&self, token: Token) -> Option<i64> {
+        self.keep_alives.get(&token).map(|(_, lease)| *lease)
     }
 
     pub fn sent(&mut self, now: u64, member: u64, frame: &Outgoing) {

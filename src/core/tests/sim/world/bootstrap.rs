@@ -13,9 +13,15 @@ impl World {
     pub(super) fn check_protection(&mut self, at: usize, reply: &Reply) {
         let is_written = match reply {
             Reply::Write { result: Ok(_), .. } | Reply::AuthChanged { applied: true, .. } => true,
-            // A renewed lease is in the state of this member, or in that of the leader that has answered.
+            // If this member does not have the renewed lease yet, it only passes on the leader's answer.
             Reply::WriteV3 { token, result: Ok(applied) } => {
-                applied.ttl <= 0 || !self.invariants.confirmations.is_keep_alive(*token)
+                let lacks = |lease| {
+                    self.members[at]
+                        .replica
+                        .as_ref()
+                        .is_some_and(|it| it.state().store.lease(lease).is_none())
+                };
+                applied.ttl <= 0 || !self.invariants.confirmations.lease_of(*token).is_some_and(lacks)
             }
             _ => false,
         };
@@ -24,7 +30,7 @@ impl World {
         }
     }
 
-    /// Call for each frame. The leader answers the keep-alives of a member that is behind, even behind the founding.
+    /// Call for each frame. The leader answers keep-alives for members that lag, so it must have the founding.
     pub(super) fn check_protection_of_renewals(&mut self, at: usize, frame: &Outgoing) {
         for signal in &frame.signals {
             if let Some(Kind::Renewed(renewed)) = &signal.kind {
