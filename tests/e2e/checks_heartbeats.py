@@ -5,7 +5,6 @@ import time
 from checking import check, expect, expect_equal
 from checks_dns import Server
 from checks_follow import Follower
-from checks_upgrades import PREVIOUS
 from cluster import can_write, request
 from disks import fill, free_disk, give_own_disk
 from driver import Loop, expect_alive
@@ -136,7 +135,7 @@ def full_disks_for_long(ctx):
     full_disks(ctx, ttls=5)
 
 
-@check("upgrade-with-full-disks", timeout=400, modes=("fleet",), slow=True, older=PREVIOUS)
+@check("upgrade-with-full-disks", timeout=400, modes=("fleet",), slow=True, older="0.8.0")
 def mixed_releases(ctx):
     """The only disk with space belongs to the old release, which must not become the leader."""
     fleet = SecretFleet(ctx, vote_delay=None)

@@ -10,7 +10,7 @@ from driver import Driver, Loop, Services, expect_alive, read
 from fleet import Fleet, new_token, plain_service, wait_for
 from operating import PATIENCE, endpoints, quorate
 
-PREVIOUS = "0.8.0"
+PREVIOUS = "0.9.0"
 MACHINES, PLACES = 7, 5
 # In seconds. It includes the restart of a daemon, and the time until etcd's client connects again.
 TTL = 30
