@@ -153,7 +153,7 @@ def alerts(ctx):
     """Each alert fires when its fault is created, and none before. All metrics of the rules and the dashboard exist."""
     prometheus = Prometheus(ctx)
     prometheus.expect_alert("QuorateNotMonitored")
-    members = ctx.static_cluster(start=False)
+    members = ctx.static_cluster(start=False, extra=["-strict-reads=false"])
     disk = FaultyDisk(ctx, members[2])
     for member in members:
         member.start()

@@ -234,9 +234,8 @@ def hosts(ctx):
     expect('"before"' not in stale.stdout, f"{leader.name} returned an old value without a quorum: {stale.stdout}")
     own = ctx.run(*local, leader.key("/cut", quorum="false"))
     expect('"before"' in own.stdout, f"{leader.name} does not answer local reads without a quorum: {own.stdout!r}")
-    # Services can still be found, and the response says that it may be old.
-    found = ctx.run(*local, "--include", leader.key("/cut"))
-    expect('"before"' in found.stdout and "X-Quorate-Stale: " in found.stdout, f"a read without quorum: {found.stdout!r}")
+    plain = ctx.run(*local, leader.key("/cut"))
+    expect('"errorCode":300' in plain.stdout and "quorum=false" in plain.stdout, f"a read without the parameter: {plain.stdout!r}")
 
     machines.plug_in(number)
 

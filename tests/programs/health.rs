@@ -257,7 +257,7 @@ fn timed_ok_to_stop_shows_a_killed_member_within_an_election_timeout() {
 /// a read succeeded.
 fn read_without_quorum() -> Duration {
     let dir = TempDir::new().unwrap();
-    let mut members = start_three(dir.path(), DEFAULT_TIMEOUTS);
+    let mut members = start_three(dir.path(), &[DEFAULT_TIMEOUTS, &["-strict-reads=false"]].concat());
     // After a restart, a member does not know yet whether the last entry of its log is committed.
     for key in ["service", "next"] {
         wait_until("a write", || put(&members[0], key).is_written());
@@ -312,9 +312,8 @@ fn read_without_quorum() -> Duration {
     longest
 }
 
-/// Services must be found even if most members are down.
 #[test]
-fn reads_return_the_state_of_the_member_if_there_is_no_quorum() {
+fn reads_that_are_not_strict_return_the_state_of_the_member_if_there_is_no_quorum() {
     read_without_quorum();
 }
 

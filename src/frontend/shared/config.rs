@@ -158,7 +158,7 @@ impl Default for ServeConfig {
             client_urls: Vec::new(),
             announcement: None,
             web_editing: false,
-            strict_reads: false,
+            strict_reads: true,
             auth_guest: false,
             enable_v2: true,
             enable_gateway: true,

@@ -1,7 +1,7 @@
 //! A failed command: its exit code and its message on stderr.
 
 use super::terminal;
-use crate::v2_client::Error;
+use crate::v2_client::{Error, FailureKind};
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -66,6 +66,16 @@ impl Failure {
         failure
     }
 
+    /// The failure of a command that has `--quorum`.
+    pub(crate) fn of_read(error: &Error) -> Self {
+        let mut failure = Self::client(SERVER_ERROR, error);
+        let lacks_quorum = |kind| matches!(kind, FailureKind::NoLeader | FailureKind::Timeout);
+        if matches!(error, Error::Cluster(endpoints) if endpoints.iter().any(|it| lacks_quorum(it.kind))) {
+            failure.stderr.push_str("--quorum=false reads the data of one member, which may be outdated\n");
+        }
+        failure
+    }
+
     /// Prints nothing.
     pub(crate) fn silent(exit_code: u8) -> Self {
         Self { exit_code, stderr: String::new() }
@@ -93,7 +103,7 @@ impl From<std::io::Error> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v2_client::{ApiError, EndpointError, FailureKind};
+    use crate::v2_client::{ApiError, EndpointError};
 
     #[test]
     fn an_api_error_is_printed_with_two_spaces_and_its_index() {

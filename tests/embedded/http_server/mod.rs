@@ -415,12 +415,13 @@ async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
         .await;
         server.member.lose_quorum().await;
         let server = &server;
-        // Strict reads wait for a leader until their timeout, so they all run at once.
+        // Reads with `quorum=true` wait for a leader until their timeout, so they all run at once.
         let plain =
             join_all([("k", "200"), ("none", "404"), ("?limit=1", "200")].map(async |(path, fallback)| {
                 let response = server.get(&format!("/v2/keys/{path}")).await;
                 assert_eq!(status(&response), if strict_reads { "500" } else { fallback }, "{response}");
                 assert_eq!(response.contains("\r\nX-Quorate-Stale: "), !strict_reads, "{response}");
+                assert_eq!(response.contains("quorum=false"), strict_reads, "{response}");
             }));
         let strict = join_all(["k?quorum=true", "_etcd/registry/0123456789abcdef0123456789abcdef"].map(
             async |path| {

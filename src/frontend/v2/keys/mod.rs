@@ -9,13 +9,13 @@ pub(crate) mod extensions;
 mod fields;
 mod forward;
 pub(crate) mod listing;
+mod no_quorum;
 mod pages;
 pub(crate) mod params;
 mod read;
 pub(crate) mod render;
 pub(crate) mod reply;
 mod serve;
-mod stale;
 mod watch;
 pub(crate) mod watch_body;
 mod write;
@@ -31,7 +31,6 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::Consistency;
 use crate::member::long_work::Work;
 use crate::store::{Key, StoreError};
 use hyper::Request;
@@ -56,14 +55,7 @@ pub(crate) async fn handle(
     let is_token_size = is_in_registry && key.as_bytes().ends_with(b"/_config/size");
     let affinity = connection.affinity();
     let caller = Caller::of(request, connection);
-    let mut parsed = parse(app, key, request, connection).await;
-    if let Ok(KeysRequest::Read(read)) = &mut parsed
-        && read.consistency == Consistency::FailFast
-        && (is_in_registry || app.config.strict_reads)
-    {
-        // With old registrations, a new member would form another cluster.
-        read.consistency = Consistency::Linearizable;
-    }
+    let parsed = parse(app, key, request, connection).await;
     let mut response = match (app.member.refusal(), parsed) {
         (Some(refusal), _) => reply::backend_error(&refusal),
         (None, Ok(parsed)) => {

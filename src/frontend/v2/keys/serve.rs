@@ -3,7 +3,7 @@
 use super::params::{self, KeysRequest};
 use super::reply;
 use super::watch::{self, WatchHeaders};
-use super::{fields, read, stale, write};
+use super::{fields, no_quorum, read, write};
 use crate::frontend::http::compat::form;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
@@ -77,8 +77,10 @@ pub(super) async fn serve(
     let response = match parsed {
         KeysRequest::Read(read) => match read::handle(app, caller, &read, request.uri(), affinity).await {
             Ok(response) => response,
-            Err(BackendError::NoLeader) if read.consistency == Consistency::FailFast => {
-                Box::pin(stale::handle(app, caller, read, request.uri(), affinity)).await
+            Err(error @ (BackendError::NoLeader | BackendError::Timeout))
+                if read.consistency == Consistency::FailFast =>
+            {
+                Box::pin(no_quorum::handle(app, caller, read, error, request.uri(), affinity)).await
             }
             Err(error) => {
                 app.counters.count(Operation::Get, false);

@@ -28,7 +28,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     } else {
         with_v3_key(client, key, response).await
     };
-    let response = response?;
+    let response = response.map_err(|error| Failure::of_read(&error))?;
     if response.node.dir {
         return Err(Failure::plain(
             BAD_ARGS,

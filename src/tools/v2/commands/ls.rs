@@ -24,7 +24,8 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         sorted: context.command.bool("sort"),
         quorum: context.command.optional_bool("quorum"),
     };
-    let response = context.client().await?.get(key, &options).await?;
+    let response =
+        context.client().await?.get(key, &options).await.map_err(|error| Failure::of_read(&error))?;
     if context.format() != "simple" {
         return context.print(&response);
     }

@@ -21,7 +21,8 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.command.args.first().map_or("/", String::as_str);
     let options =
         GetOptions { recursive: true, sorted: true, quorum: context.command.optional_bool("quorum") };
-    let response = context.client().await?.get(key, &options).await?;
+    let response =
+        context.client().await?.get(key, &options).await.map_err(|error| Failure::of_read(&error))?;
     if context.format() != "simple" {
         return context.print(&response);
     }

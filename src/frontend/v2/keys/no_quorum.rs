@@ -1,5 +1,7 @@
-//! Reads without `quorum` while there is no leader. As with etcd, clients can still look up services:
-//! they get the state of this member. The header `X-Quorate-Stale` says how old it may be.
+//! Reads without the parameter `quorum` that no quorum has confirmed.
+//!
+//! They fail, and the error says how to ask for the data of this member. With `-strict-reads=false`, they get that
+//! data at once, as with etcd. The header `X-Quorate-Stale` then says how old it may be.
 
 use super::params::ReadRequest;
 use super::read;
@@ -9,19 +11,30 @@ use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
-use crate::member::Consistency;
+use crate::frontend::shared::registry;
+use crate::frontend::shared::statistics::counters::Operation;
+use crate::member::{BackendError, Consistency};
+use crate::store::{ErrorCode, StoreError};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use std::time::Duration;
 
-/// Responds to a read for which there was no leader.
+/// Responds to a read that has failed with `error`.
 pub(super) async fn handle(
     app: &App,
     caller: &Caller,
     request: ReadRequest,
+    error: BackendError,
     uri: &Uri,
     affinity: &Affinity,
 ) -> Response {
+    // With old registrations, a new member would form another cluster.
+    if app.config.strict_reads || registry::contains(&request.key) || error != BackendError::NoLeader {
+        app.counters.count(Operation::Get, false);
+        let cause = format!("{error}; quorum=false reads the data of this member, which may be outdated");
+        return reply::error(&StoreError::new(ErrorCode::RaftInternal, cause, 0));
+    }
+
     let request = ReadRequest { consistency: Consistency::Local, ..request };
     let result = read::handle(app, caller, &request, uri, affinity).await;
     let mut response = result.unwrap_or_else(|error| reply::backend_error(&error));
