@@ -100,14 +100,8 @@ pub(crate) async fn save_to_dir(
     };
     let Some(data_dir) = data_dir.filter(|_| source.cluster_id.is_some()) else { return Err(failure) };
     match stopped_state(data_dir).and_then(|state| save_state(state, data_dir, &out)) {
-        // The member runs. If it only lacks a quorum, it can send the state that etcd's command would copy.
-        Err(BackupError::DataDir(StorageError::Locked { .. })) => {
-            source.local = true;
-            if save(&source, BackupFile::create(&out)?).await.is_err() {
-                return Err(failure);
-            }
-            warn("the cluster has no quorum. Saved the state of one member; its last writes may be missing");
-        }
+        // The member runs, and may only be cut off from a cluster that has later writes.
+        Err(BackupError::DataDir(StorageError::Locked { .. })) => return Err(failure),
         Err(error) => return Err(error),
         Ok(_) => warn(&format!(
             "{failure}. Saved the state in {}; its last writes may be missing",

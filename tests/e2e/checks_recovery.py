@@ -174,18 +174,26 @@ def three_of_etcd(ctx):
 
 @check("recovery-without-a-quorum")
 def without_quorum(ctx):
-    """The last member saves its keys with `etcdctl snapshot save` and `etcdctl backup`, also after a restart."""
+    """The last member saves its keys only for `backup --local` and for etcd's `etcdctl snapshot save`, also after a restart."""
     last, *lost = ctx.static_cluster(extra=["--heartbeat-interval", "50", "--election-timeout", "500"])
     ctx.put(last, "/a", "b")
     succeed(last, "kv/put", key=b64("flat"), value=b64("v3"))
     expected = pairs(last)[1]
     for member in lost:
         member.kill()
-    files = [ctx.dir / name for name in ("snapshot.db", "backup", "restarted.db")]
+    files = [ctx.dir / name for name in ("snapshot.db", "local.gz", "restarted.db")]
     etcdctl(ctx, [last], "snapshot", "save", files[0])
     expect("the last writes may be missing" in last.output(), "the member warns")
-    done = run(ctx, ctx.programs["etcdctl"], "backup", "--data-dir", last.data, "--backup-dir", files[1])
-    expect("no quorum" in done.stderr, f"the backup warns: {done.stderr}")
+    unconfirmed = ctx.dir / "unconfirmed"
+    for command in (
+        ["v2", "backup", "--data-dir", last.data, "--backup-dir", unconfirmed],
+        ["ctl", "--endpoints", last.url, "--command-timeout", "2s", "snapshot", "save", unconfirmed / "snapshot.db"],
+    ):
+        unconfirmed.mkdir(exist_ok=True)
+        failed = ctx.run(ctx.programs["quorate"], *command)
+        expect(failed.returncode and "--local" in failed.stderr, f"{command} needs a quorum, and names the way out: {failed}")
+        expect_equal(list(unconfirmed.iterdir()), [], f"the files of {command}")
+    run(ctx, ctx.programs["quorate"], "backup", "--local", "--endpoints", last.url, "--out", files[1])
     urls = [member.url for member in (last, *lost)]
     failed = ctx.run(ctx.programs["quorate"], "backup", "--endpoints", ",".join(urls), "--out", ctx.dir / "none.gz")
     expect(failed.returncode and all(url in failed.stderr for url in urls), f"the backup names each member: {failed.stderr}")

@@ -249,7 +249,7 @@ fn last_failure(mut failures: Failures) -> Error {
     }
 }
 
-fn late() -> Error {
+pub(super) fn late() -> Error {
     Error::new(FAILED, "context deadline exceeded")
 }
 

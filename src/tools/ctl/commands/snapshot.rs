@@ -4,10 +4,10 @@ use crate::proto::v3::etcdserverpb as pb;
 use crate::system::named_file::{IfExists, OutputFile, PRIVATE, is_stdout};
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::signals::Signals;
-use crate::tools::ctl::cluster::Cluster;
+use crate::tools::ctl::cluster::{Cluster, late};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, INTERRUPTED, Result};
-use crate::tools::ctl::methods::SNAPSHOT;
+use crate::tools::ctl::methods::{RANGE, SNAPSHOT};
 use crate::transfer::progress::Progress;
 use crate::v3_client::{self, Call};
 use futures_util::{StreamExt as _, stream};
@@ -25,7 +25,7 @@ const COMMANDS: &[Command] = &[
     Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
         Box::pin(save(context))
     })
-    .notes("The file is in etcd's format; - is standard output. After a failure, an older file with this name is unchanged."),
+    .notes("The file is in etcd's format; - is standard output. It needs a quorum. After a failure, an older file with this name is unchanged."),
     Command::offline("status FILE", "Check a snapshot, like 'quorate utl snapshot status'"),
     Command::offline(
         "restore FILE",
@@ -73,8 +73,12 @@ async fn save(context: &Context<'_>) -> Result {
     // This may wait for the reader of a pipe, so signals must still end the process.
     let file = OutputFile::create(path, IfExists::Replace, PRIVATE).map_err(|error| failed(path, &error))?;
     let mut signals = Signals::new()?;
+    let saving = async {
+        catch_up(&cluster).await?;
+        cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, Download::new(file), path))).await
+    };
     let saved = tokio::select! {
-        saved = cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, Download::new(file), path))) => saved,
+        saved = saving => saved,
         _ = signals.recv() => Err(Error::new(INTERRUPTED, "context canceled")),
     };
     let (version, mut printer) = (saved.map_err(|error| error.with_code(INTERRUPTED))?, context.printer());
@@ -91,6 +95,17 @@ async fn save(context: &Context<'_>) -> Result {
 
 fn failed(path: &Path, error: &io::Error) -> Error {
     Error::new(INTERRUPTED, format_args!("could not save {}: {error}", path.display()))
+}
+
+/// Fails unless the member has all acknowledged writes. The call `Snapshot` itself needs no quorum.
+async fn catch_up(cluster: &Cluster) -> Result {
+    let read = pb::RangeRequest { key: "snapshot".into(), count_only: true, ..Default::default() };
+    let Err(error) = cluster.call(RANGE, &read).await else { return Ok(()) };
+    if error.text != late().text {
+        return Err(error);
+    }
+    let remedy = "no quorum confirms that the member has the last writes. `quorate backup --local` saves its state anyway";
+    Err(Error::new(INTERRUPTED, format_args!("{}: {remedy}", error.text)))
 }
 
 /// Returns the version that the member has named.

@@ -1,8 +1,8 @@
 //! `backup`: saves all keys of the cluster to a file in the backup directory.
 //!
 //! etcd's command copies the files of the local data directory. This one asks the member to which the
-//! directory belongs. It reads the state in the directory only if no member of its cluster answers.
-//! Like etcd's command, it needs no quorum then.
+//! directory belongs. It reads the state in the directory only if that member is stopped, and no other one can send
+//! a backup. Like etcd's command, it needs no quorum then.
 
 use crate::text::printable;
 use crate::tools::backup;
