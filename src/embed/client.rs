@@ -30,16 +30,9 @@ use tokio::task::JoinHandle;
 /// Over HTTP, the client asks the next member if one fails. From its first request on, it looks for new
 /// members every 10 seconds; see [`ClientBuilder::follow_members`].
 ///
-/// A member that does not respond may have received the write:
-///
-/// | write | after a timeout, a broken connection or a server error |
-/// | --- | --- |
-/// | [`set`](Self::set) and [`update`](Self::update) without a condition, [`update_member`](Self::update_member) | The client sends it to the next member, so it **can be applied twice**. A member that was frozen can apply its copy after later writes, and so undo them. |
-/// | writes with `if_index` or `if_value`, [`create`](Self::create), [`delete`](Self::delete), [`add_member`](Self::add_member), [`remove_member`](Self::remove_member) | The call fails with [`Error::MaybeApplied`]. The write is applied at most once. |
-///
-/// Use [`if_index`](crate::request::Set::if_index) if an old value must never return.
-/// [`keep_alive`](Self::keep_alive) writes its key with `set`. The client of an embedded member applies
-/// every write at most once.
+/// A write is applied at most once. If its member fails after it may have received the write, the call fails with
+/// [`Error::MaybeApplied`], and the next call goes to another member. After a second without writes, the client
+/// first checks that its member still reaches a quorum.
 #[derive(Clone)]
 pub struct Client {
     pub(super) connection: Connection,

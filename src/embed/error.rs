@@ -15,7 +15,7 @@ const NO_QUORUM_AFTER_CHANGE: &str = "etcdserver: re-configuration failed due to
 /// Why a request failed.
 ///
 /// After [`Error::MaybeApplied`], a write may or may not take effect. After every other error, it has
-/// changed nothing, unless it is a write that the [client retries](crate::Client#when-members-fail-or-change).
+/// changed nothing.
 ///
 /// # Retries
 ///

@@ -182,10 +182,9 @@ impl Client {
         self.change(Method::PUT, role_path(name), serde_json::to_string(&role).ok()).await
     }
 
-    /// Sends a change once, because a repetition could fail although the first attempt succeeded.
     async fn change(&self, method: Method, path: String, body: Option<String>) -> Result<(), Error> {
         let body = body.map(|body| (JSON, body));
-        let request = Request { method, body, send_once: true, ..Request::get(path) };
+        let request = Request { method, body, ..Request::get(path) };
         check_status(&self.transport.execute(&request).await?)
     }
 }

@@ -150,7 +150,10 @@ impl EndpointError {
     }
 
     pub(super) fn was_not_executed(&self) -> bool {
+        /// A member returns these errors only for a write that it has not passed on.
+        const REFUSALS: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
         matches!(self.kind, FailureKind::Connect | FailureKind::Tls)
+            || self.cause.as_deref().is_some_and(|cause| REFUSALS.contains(&cause))
     }
 
     /// Whether the connection failed or broke. `false` for timeouts and error statuses.
@@ -186,7 +189,7 @@ pub enum Error {
     /// of the attempts.
     #[error("client: etcd cluster is unavailable or misconfigured{}", list_failures(.0))]
     Cluster(Vec<EndpointError>),
-    /// A creation or deletion failed, and it is unknown whether it was executed.
+    /// A change has failed, and it is unknown whether it was executed.
     #[error(transparent)]
     Uncertain(EndpointError),
     /// No endpoint was given, or no member has announced a client URL.

@@ -33,8 +33,8 @@ pub(super) struct Request {
     pub(super) body_timeout: Option<Duration>,
     /// When to ask the next endpoint, if there is one. The timeout of the client also applies.
     pub(super) attempt_timeout: Option<Duration>,
-    /// Whether the request must not be repeated if the first attempt may have been executed.
-    pub(super) send_once: bool,
+    /// Whether a late copy of this write can change nothing, so that it may be sent twice.
+    pub(super) is_repeatable: bool,
 }
 
 impl Request {
@@ -47,8 +47,13 @@ impl Request {
             long_poll: false,
             body_timeout: None,
             attempt_timeout: None,
-            send_once: false,
+            is_repeatable: false,
         }
+    }
+
+    /// Whether the request must not be sent again if a member may have received it.
+    pub(super) fn is_sent_once(&self) -> bool {
+        self.method != Method::GET && !self.is_repeatable
     }
 }
 

@@ -50,6 +50,9 @@ impl Client {
         if !options.dir && !options.refresh {
             form.push(("value", value.as_ref()));
         }
+        // A renewal must reach another member before the key expires. Of two copies with an index, one fails with
+        // "compare failed", and those who send a renewal then look at the key.
+        let is_renewal = options.refresh && index_condition(options.prev_index).is_some();
         let request = Request {
             method: Method::PUT,
             path: self.transport.key_url_path(key),
@@ -59,17 +62,18 @@ impl Client {
             body_timeout: None,
             attempt_timeout: options
                 .ttl
-                .filter(|_| options.refresh)
+                .filter(|_| is_renewal)
                 .map(|ttl| Duration::from_secs(ttl) / REFRESH_ATTEMPTS),
-            // If the first attempt succeeded, repeating it would fail with "already exists" or
-            // "compare failed". A refresh must reach another member before the key expires, and those who
-            // send one look at the key after "compare failed".
-            send_once: !options.refresh
-                && (options.prev_exist == Some(false)
-                    || index_condition(options.prev_index).is_some()
-                    || value_condition(options.prev_value.as_deref()).is_some()),
+            is_repeatable: is_renewal,
         };
-        self.transport.execute(&request).await?.decode_keys()
+        let is_conditional = options.prev_exist == Some(false)
+            || index_condition(options.prev_index).is_some()
+            || value_condition(options.prev_value.as_deref()).is_some();
+        match self.transport.execute(&request).await {
+            // Scripts match on this text of etcd's tool.
+            Err(Error::Uncertain(failure)) if !is_conditional => Err(Error::Cluster(vec![failure])),
+            response => response?.decode_keys(),
+        }
     }
 
     /// Creates a key. Fails with error 105 if the key exists. `ttl` is in seconds.
@@ -96,7 +100,6 @@ impl Client {
         let request = Request {
             method: Method::POST,
             body: Some((FORM, form)),
-            send_once: true,
             ..Request::get(self.transport.key_url_path(dir))
         };
         self.transport.execute(&request).await?.decode_keys()
@@ -145,8 +148,6 @@ impl Client {
         let request = Request {
             method: Method::DELETE,
             query: encode::form(pairs),
-            // If a deletion succeeded, repeating it would fail with "not found".
-            send_once: true,
             ..Request::get(self.transport.key_url_path(key))
         };
         self.transport.execute(&request).await?.decode_keys()

@@ -50,15 +50,14 @@ impl Client {
     /// Adds a member with these peer URLs to the cluster. The new member must be started
     /// afterwards.
     pub async fn member_add(&self, peer_urls: &[String]) -> Result<Member, Error> {
-        let request =
-            Request { send_once: true, ..with_urls(Method::POST, "/v2/members".to_owned(), peer_urls) };
+        let request = with_urls(Method::POST, "/v2/members".to_owned(), peer_urls);
         decode(&self.transport.execute(&request).await?)
     }
 
     /// Removes the member with this ID (hexadecimal).
     pub async fn member_remove(&self, id: &str) -> Result<(), Error> {
         let path = format!("/v2/members{}", encode::key_path(id));
-        let request = Request { method: Method::DELETE, send_once: true, ..Request::get(path) };
+        let request = Request { method: Method::DELETE, ..Request::get(path) };
         check_status(&self.transport.execute(&request).await?)
     }
 
@@ -74,7 +73,7 @@ impl Client {
     /// This is an extension of Quorate. The v2 API of etcd has no learners.
     pub async fn member_promote(&self, id: &str) -> Result<(), Error> {
         let path = format!("/v2/members{}/promote", encode::key_path(id));
-        let request = Request { method: Method::POST, send_once: true, ..Request::get(path) };
+        let request = Request { method: Method::POST, ..Request::get(path) };
         check_status(&self.transport.execute(&request).await?)
     }
 
@@ -243,6 +242,9 @@ impl Client {
         for endpoint in self.transport.endpoints.urls().iter() {
             match self.transport.send_to(endpoint, &request).await? {
                 Ok(response) => return Ok((response.status.as_u16(), response.body)),
+                Err(failure) if request.is_sent_once() && !failure.was_not_executed() => {
+                    return Err(Error::Uncertain(failure));
+                }
                 Err(failure) => failures.push(failure),
             }
         }

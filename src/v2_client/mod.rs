@@ -7,9 +7,9 @@
 //! - The client sends a request to the next endpoint if a connection fails or breaks, if a member
 //!   does not respond in time, or if the status is 5xx. It continues to use the endpoint that
 //!   responded.
-//! - The client repeats a creation or deletion only if the first attempt was certainly not sent,
-//!   because a repetition could return the wrong result. Otherwise the call fails with
-//!   [`Error::Uncertain`].
+//! - The client sends a write again only if no member can have executed it. A member that is frozen or cut off
+//!   could otherwise apply its copy after later writes. Before a write, the client therefore checks that
+//!   its member reaches a quorum, if it has other members to choose from.
 //! - A watch continues after an interruption without missing events, and leaves a silent member. If the server no longer has
 //!   these events, the watch fails with error 401.
 //! - The client uses an address that it has learned only for the cluster that has announced it (`endpoints`).

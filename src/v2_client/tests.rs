@@ -214,22 +214,25 @@ async fn the_total_timeout_applies_without_a_request_timeout() {
 }
 
 #[tokio::test]
-async fn creations_and_deletions_are_not_repeated() {
+async fn a_write_that_may_have_arrived_is_not_repeated() {
     let server = Server::start(&[FOUND]).await;
-    for reply in [&[Close], &[NO_LEADER]] {
-        let failing = Server::start(reply).await;
-        let client = || builder().build([&failing.url, &server.url]).unwrap();
-        let before = server.lines().len();
+    // The first reply is for the check of the member.
+    for replies in [&[FOUND, Close], &[FOUND, NO_LEADER]] {
+        let client = async || builder().build([&Server::start(replies).await.url, &server.url]).unwrap();
         for outcome in [
-            client().create("k", "v", None).await,
-            client().create_in_order("k", "v", None).await,
-            client().delete("k", &DeleteOptions::default()).await,
+            client().await.create("k", "v", None).await,
+            client().await.create_in_order("k", "v", None).await,
+            client().await.delete("k", &DeleteOptions::default()).await,
         ] {
             assert!(matches!(outcome, Err(Error::Uncertain(_))), "{outcome:?}");
         }
-        assert_eq!(server.lines().len(), before);
-        client().set("k", "v", &SetOptions::default()).await.unwrap();
-        assert_eq!(server.lines().len(), before + 1);
+        for outcome in [
+            client().await.set("k", "v", &SetOptions::default()).await,
+            client().await.update("k", "v", None).await,
+        ] {
+            assert!(matches!(&outcome, Err(Error::Cluster(failures)) if failures.len() == 1), "{outcome:?}");
+        }
+        assert_eq!(server.lines(), [""; 0]);
     }
     // The client repeats a request that was certainly not sent.
     let client = builder().build([dead_endpoint().await, server.url.clone()]).unwrap();
@@ -237,20 +240,33 @@ async fn creations_and_deletions_are_not_repeated() {
 }
 
 #[tokio::test]
+async fn a_member_that_fails_the_check_gets_no_write() {
+    for reply in [&[Close], &[NO_LEADER]] {
+        let (failing, server) = (Server::start(reply).await, Server::start(&[FOUND]).await);
+        let client = builder().build([&failing.url, &server.url]).unwrap();
+        client.set("k", "v", &SetOptions::default()).await.unwrap();
+        assert_eq!(failing.lines(), ["GET /v2/keys/quorate-check?quorum=true"]);
+        assert_eq!(server.lines(), ["PUT /v2/keys/k"]);
+    }
+}
+
+#[tokio::test]
 async fn an_endpoint_that_has_failed_is_not_asked_again_at_once() {
     let server = Server::start(&[FOUND]).await;
     let hanging = Server::start(&[Hang]).await;
-    for reply in [&[Close], &[NO_LEADER]] {
-        let failing = Server::start(reply).await;
+    for replies in [&[FOUND, Close], &[FOUND, NO_LEADER]] {
+        let failing = Server::start(replies).await;
         let client = builder().build([&failing.url, &server.url]).unwrap();
         assert!(matches!(client.create("k", "v", None).await, Err(Error::Uncertain(_))));
         client.create("k", "v", None).await.unwrap();
-        assert_eq!(failing.lines().len(), 1);
+        assert_eq!(failing.lines().len(), 2);
     }
 
     let (short, urls) = (Duration::from_millis(200), [&hanging.url, &server.url]);
     let per_request = builder().timeout(short).build(urls).unwrap();
-    assert!(matches!(per_request.create("k", "v", None).await, Err(Error::Uncertain(_))));
+    // A busy machine can also delay the second server beyond the timeout.
+    let created = per_request.create("k", "v", None).await;
+    assert!(matches!(created, Ok(_) | Err(Error::Uncertain(_))), "{created:?}");
     let per_call = builder().total_timeout(short).build(urls).unwrap();
     assert_eq!(per_call.get("a", &get()).await, Err(Error::Timeout));
     for client in [per_request, per_call] {
@@ -258,6 +274,7 @@ async fn an_endpoint_that_has_failed_is_not_asked_again_at_once() {
         wait_for("the event", client.watch("/a", &WatchOptions::default())).await.unwrap();
     }
     assert!(!hanging.lines().iter().any(|line| line.contains("wait=true")), "{:?}", hanging.lines());
+    assert!(hanging.lines().iter().all(|line| line.starts_with("GET ")), "{:?}", hanging.lines());
 }
 
 /// Refreshes a TTL of 3 seconds while the first endpoint fails. Returns how long that takes.

@@ -30,6 +30,12 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 /// answer takes as long again.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// For this time after a member has served a write, the next write needs no check of that member.
+const CHECK_VALIDITY: Duration = Duration::from_secs(1);
+
+/// The key that the check reads. It does not matter whether it exists, or whether the user may read it.
+const CHECK_KEY: &str = "/quorate-check";
+
 /// See [`ClientBuilder::trace`](super::ClientBuilder::trace).
 pub(super) type Trace = Arc<dyn Fn(&TracedRequest<'_>) + Send + Sync>;
 
@@ -75,6 +81,8 @@ pub(super) struct Transport {
     pub(super) settings: Settings,
     /// When a given endpoint has dropped a connection, if no response was complete since.
     dropped: Mutex<Option<Instant>>,
+    /// The endpoint that has served the last write, and when that write was sent.
+    last_write: Mutex<Option<(Url, Instant)>>,
 }
 
 impl Transport {
@@ -82,6 +90,7 @@ impl Transport {
         Ok(Self {
             endpoints: Endpoints::new(endpoints, settings.warn),
             dropped: Mutex::default(),
+            last_write: Mutex::default(),
             plain: plain_client().map_err(Error::InvalidConfig)?,
             tls: OnceLock::new(),
             settings,
@@ -97,6 +106,7 @@ impl Transport {
             tls: self.tls.clone(),
             settings: Settings { addressee: Some(addressee), ..self.settings.clone() },
             dropped: Mutex::default(),
+            last_write: Mutex::default(),
         }
     }
 
@@ -138,16 +148,23 @@ impl Transport {
         let mut waiting: VecDeque<&Url> = order.map(|at| &endpoints[at]).collect();
         let (mut failures, added) = (Vec::new(), OnceLock::new());
         while let Some(endpoint) = waiting.pop_front() {
-            let (attempt, sent) = (self.try_unless_silent(endpoint, request), Instant::now());
-            let outcome = match request.attempt_timeout {
-                Some(timeout) if !waiting.is_empty() => {
+            let (has_choice, sent) = (!waiting.is_empty(), Instant::now());
+            let unfit = if has_choice && request.is_sent_once() { self.check(endpoint).await? } else { None };
+            let is_sent = unfit.is_none();
+            let attempt = self.try_unless_silent(endpoint, request);
+            let outcome = match (unfit, request.attempt_timeout) {
+                (Some(failure), _) => Ok(Err(failure)),
+                (None, Some(timeout)) if has_choice => {
                     let late = |_| Ok(Err(EndpointError::timeout(&endpoint_name(endpoint))));
                     tokio::time::timeout(timeout, attempt).await.unwrap_or_else(late)
                 }
-                _ => attempt.await,
+                (None, _) => attempt.await,
             };
             let failure = match outcome? {
                 Ok(response) => {
+                    if has_choice && request.is_sent_once() {
+                        *self.last_write() = Some((endpoint.clone(), sent));
+                    }
                     if !response.body.is_empty() {
                         *self.dropped() = None;
                     } else if request.long_poll && response.unfinished.is_none() {
@@ -164,7 +181,7 @@ impl Transport {
             } else if self.on_dropped(&failure.endpoint, sent) && failures.len() < endpoints.len() {
                 waiting.push_front(endpoint);
             }
-            if request.send_once && !failure.was_not_executed() {
+            if is_sent && request.is_sent_once() && !failure.was_not_executed() {
                 return Err(Error::Uncertain(failure));
             }
             failures.push(failure);
@@ -177,6 +194,23 @@ impl Transport {
             }
         }
         if failures.is_empty() { Err(Error::NoEndpoints) } else { Err(Error::Cluster(failures)) }
+    }
+
+    /// Returns why a member would probably not serve a write: it does not answer a linearizable read.
+    async fn check(&self, endpoint: &Url) -> Result<Option<EndpointError>, Error> {
+        let is_recent = |(url, sent): &(Url, Instant)| url == endpoint && sent.elapsed() < CHECK_VALIDITY;
+        if self.last_write().as_ref().is_some_and(is_recent) {
+            return Ok(None);
+        }
+        let read = Request { query: "quorum=true".to_owned(), ..Request::get(self.key_url_path(CHECK_KEY)) };
+        Ok(match Box::pin(self.send(endpoint, &request_url(endpoint, &read), &read, true)).await? {
+            Ok(response) => EndpointError::from_status(&response.endpoint, response.status, &response.body),
+            Err(failure) => Some(failure),
+        })
+    }
+
+    fn last_write(&self) -> MutexGuard<'_, Option<(Url, Instant)>> {
+        self.last_write.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn dropped(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -70,6 +70,7 @@ pub(super) const MEMBER_PROMOTE: Method = short("/etcdserverpb.Cluster/MemberPro
 pub(super) const MEMBER_LIST: Method = short("/etcdserverpb.Cluster/MemberList", Repeatable);
 
 pub(super) const ALARM: Method = short("/etcdserverpb.Maintenance/Alarm", Repeatable);
+pub(super) const DISARM: Method = Method { kind: Write, ..ALARM };
 pub(super) const STATUS: Method = short("/etcdserverpb.Maintenance/Status", Repeatable);
 pub(super) const DEFRAGMENT: Method = short("/etcdserverpb.Maintenance/Defragment", Write);
 pub(super) const HASH_KV: Method = short("/etcdserverpb.Maintenance/HashKV", Repeatable);

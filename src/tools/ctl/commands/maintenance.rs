@@ -46,9 +46,8 @@ async fn disarm(context: &Context<'_>) -> Result {
     let active: pb::AlarmResponse = cluster.call(methods::ALARM, &()).await?.decode()?;
     for pb::AlarmMember { member_id, alarm } in active.alarms {
         let request = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-        ended
-            .alarms
-            .extend(cluster.call(methods::ALARM, &request).await?.decode::<pb::AlarmResponse>()?.alarms);
+        let reply = cluster.call(methods::DISARM, &request).await?;
+        ended.alarms.extend(reply.decode::<pb::AlarmResponse>()?.alarms);
     }
     print_alarms(context, &Reply::new(methods::ALARM, &ended))
 }
