@@ -45,8 +45,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
-/// Upper bound of a response, in bytes. Protects the client's memory from a broken server.
-const RESPONSE_BYTES_MAX: usize = 512 << 20;
+/// The largest response that a member sends, in bytes. A lower limit would lose the result of a write.
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 pub(super) struct Link {
     pub(crate) endpoint: Url,

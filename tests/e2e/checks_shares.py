@@ -198,6 +198,7 @@ def slow_readers(ctx):
         greedy.fill(channel, [b"list/%02d" % number for number in range(33)], bytes(1_000_000), per_txn=1)
         groups = [[b"delete/%d/%d" % (group, number) for number in range(count)] for group, count in enumerate((7, 5, 5, 5, 5))]
         greedy.fill(channel, [key for group in groups for key in group], bytes(1_000_000), per_txn=1)
+        greedy.fill(channel, [b"queue/%d" % number for number in range(7)], bytes(1_000_000), per_txn=1)
         readers = []
         for source, count in ("127.0.0.1", 33), ("127.0.0.2", 8):
             client = stack.enter_context(Frames(member.client_port, source))
@@ -206,19 +207,24 @@ def slow_readers(ctx):
         with trickling(lambda: [client.grant(stream, 1) for client, stream, _ in readers]):
             for _ in range(3):
                 expect_equal(len(kv.Range(pb.RangeRequest(**greedy.prefix(b"list/"), limit=3), 20).kvs), 3, "the keys of another client")
+            # A delete of a range waits for the memory of its response before it changes anything.
+            drained = kv.DeleteRange.future(pb.DeleteRangeRequest(**greedy.prefix(b"queue/"), prev_kv=True), TIMEOUT)
             # These results are too large for the reserve. The memory for clients cannot hold all of them.
             deletes, ended = [], threading.Event()
-            for group in range(len(groups)):
+            for group, names in enumerate(groups):
                 keys = greedy.prefix(b"delete/%d/" % group)
-                deletes.append(kv.DeleteRange.future(pb.DeleteRangeRequest(**keys, prev_kv=True), TIMEOUT))
+                ops = [pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=name, prev_kv=True)) for name in names]
+                deletes.append(kv.Txn.future(pb.TxnRequest(success=ops), TIMEOUT))
                 deletes[-1].add_done_callback(lambda _: ended.set())
                 eventually(lambda keys=keys: not kv.Range(pb.RangeRequest(**keys, count_only=True), TIMEOUT).count, 30, "a delete")
                 time.sleep(2 if group == 0 else 0)  # the readers make progress after the first one has begun to wait
             expect(ended.wait(30), "any number of results can wait")
+            expect_equal(kv.Range(pb.RangeRequest(**greedy.prefix(b"queue/"), count_only=True), TIMEOUT).count, 7, "the keys of the range")
         for client, stream, count in reversed(readers):
             expect(client.finish(stream) > count * 1_000_000, "a slow reader has lost its response")
+        expect_equal(len(drained.result().prev_kvs), 7, "the deleted values of the range")
         failed = greedy.errors(deletes)
-        expect_equal(set(failed), {"RESOURCE_EXHAUSTED: too many responses wait for memory; the request was applied"}, "the errors")
+        expect_equal(set(failed), {"DATA_LOSS: too many responses wait for memory; the request was applied"}, "the errors")
         expect(len(failed) < len(deletes), "no result has waited")
 
 

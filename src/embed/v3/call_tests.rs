@@ -30,6 +30,7 @@ const RELEASED: &[(Code, &str, &str)] = &[
     (ResourceExhausted, "no space: the disks of the members are nearly full", "NoSpace NoSpace"),
     (ResourceExhausted, "the response is larger than 9 bytes, ask for fewer keys at a time", "Invalid Invalid"),
     (ResourceExhausted, "the response is larger than 9 bytes, ask for fewer keys at a time; the request was applied", "Invalid MaybeApplied"),
+    (DataLoss, "too many responses wait for memory; the request was applied", "Unavailable MaybeApplied"),
     (Unavailable, "corrupt cluster: the state of this member differs from its leader's, ask another", "Unavailable MaybeApplied"),
     (Unavailable, "the member has been permanently removed from the cluster", "Unavailable MaybeApplied"),
     (Unavailable, "this member is checking whether it still belongs to the cluster, ask another", "Unavailable MaybeApplied"),
@@ -95,9 +96,9 @@ async fn a_write_whose_response_is_too_large_for_the_client_may_have_been_applie
     tokio::spawn(async move {
         let mut connection = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
         while let Some(Ok((_, mut responder))) = connection.accept().await {
-            // The prefix of a message of 1 GiB.
+            // The prefix of a message of 3 GiB.
             let mut body = responder.send_response(hyper::Response::new(()), false).unwrap();
-            body.send_data(Bytes::from_static(&[0, 0x40, 0, 0, 0]), true).unwrap();
+            body.send_data(Bytes::from_static(&[0, 0xc0, 0, 0, 0]), true).unwrap();
         }
     });
     let (read, write) = (client.get("a").await.unwrap_err(), client.put("a", "b").await.unwrap_err());

@@ -60,6 +60,11 @@ impl Call {
         (self.app.config.client_memory_bytes / 2).min(i32::MAX as usize)
     }
 
+    /// Like [`Self::response_bytes_max`], after a write. Other writes may have added keys since its size was checked.
+    pub(super) fn result_bytes_max(&self) -> usize {
+        (self.response_bytes_max() / 4 * 5).min(i32::MAX as usize)
+    }
+
     /// Counts memory that this call keeps for a long time.
     pub(super) fn reserve(&self, bytes: usize) -> Result<Reserved> {
         self.app.client_memory.reserve(self.connection.id(), bytes).ok_or_else(error::too_many_requests)

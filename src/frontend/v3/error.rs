@@ -51,9 +51,9 @@ pub(crate) fn is_cut_off(status: &Status) -> bool {
     status.message() == cut_off().message()
 }
 
-/// Says that the write was applied, although its call fails with a code that usually means a refusal.
+/// Says that a write was applied, but its result is lost. The code must not look like a refusal.
 pub(crate) fn after_write(status: &Status) -> Status {
-    Status::new(status.code(), format!("{}{APPLIED}", status.message()))
+    Status::data_loss(format!("{}{APPLIED}", status.message()))
 }
 
 pub(crate) fn is_after_write(status: &Status) -> bool {

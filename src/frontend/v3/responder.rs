@@ -33,6 +33,42 @@ impl<'a> Responder<'a> {
         Self { call, memory: None, keeps_result: false }
     }
 
+    /// For a request that cannot be repeated, such as a write.
+    pub(super) fn for_result(call: &'a Call) -> Self {
+        Self { keeps_result: true, ..Self::new(call) }
+    }
+
+    /// Takes the memory for a response before its write is proposed. Returns `false` if it had to wait.
+    pub(super) async fn reserve(&mut self, bytes: usize) -> bool {
+        let is_free = bytes <= SMALL_MESSAGE_BYTES || matches!(self.call.format, Format::Typed);
+        if is_free || self.memory.as_ref().is_some_and(|memory| memory.amount() >= bytes) {
+            return true;
+        }
+        let (memory, client) = (&self.call.app.client_memory, self.call.connection.id());
+        drop(self.memory.take());
+        self.memory = memory.try_for_response(client, with_margin(bytes));
+        if self.memory.is_some() {
+            return true;
+        }
+        self.memory = Some(memory.for_response(client, with_margin(bytes)).await);
+        false
+    }
+
+    /// Repeats [`Self::attempt`] with the same result until there is a response.
+    pub(super) async fn respond<R: Message + 'static>(
+        mut self,
+        is_cheap: bool,
+        render: impl Fn(&Call) -> Result<R> + Send + Sync + 'static,
+    ) -> Result<Encoded> {
+        let render = Arc::new(render);
+        loop {
+            let render = Arc::clone(&render);
+            if let Some(response) = self.attempt(is_cheap, move |call, _| render(call)).await? {
+                return Ok(response);
+            }
+        }
+    }
+
     /// Renders and encodes a response. What is not cheap or not small runs on another thread. Returns
     /// `None` after it has waited for memory; the caller must then try again.
     pub(super) async fn attempt<R: Message + 'static>(
@@ -64,8 +100,7 @@ impl<'a> Responder<'a> {
 
     async fn wait_for(&self, bytes: usize) -> Result<Share> {
         let memory = &self.call.app.client_memory;
-        // The keys may grow in the meantime.
-        let share = memory.for_response(self.call.connection.id(), bytes + bytes / 8);
+        let share = memory.for_response(self.call.connection.id(), with_margin(bytes));
         if !self.keeps_result {
             return Ok(share.await);
         }
@@ -84,14 +119,12 @@ pub(super) async fn respond<R: Message + 'static>(
     is_cheap: bool,
     render: impl Fn(&Call) -> Result<R> + Send + Sync + 'static,
 ) -> Result<Encoded> {
-    let (render, mut responder) =
-        (Arc::new(render), Responder { keeps_result: true, ..Responder::new(call) });
-    loop {
-        let render = Arc::clone(&render);
-        if let Some(response) = responder.attempt(is_cheap, move |call, _| render(call)).await? {
-            return Ok(response);
-        }
-    }
+    Responder::for_result(call).respond(is_cheap, render).await
+}
+
+/// The keys may grow before they are read again.
+fn with_margin(bytes: usize) -> usize {
+    bytes + bytes / 8
 }
 
 /// The memory for a message of this size in the format of the call, in bytes.

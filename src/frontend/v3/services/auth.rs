@@ -252,11 +252,6 @@ pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Res
         name => auth.create_role(name, Permissions::default()).map_err(refusal),
     })
     .await?;
-    if request.name == GUEST {
-        tracing::warn!(
-            "clients without credentials have the permissions of the role guest: use another name if they should not"
-        );
-    }
     Ok(pb::AuthRoleAddResponse { header: call.current_header() })
 }
 
@@ -327,6 +322,10 @@ pub(crate) async fn role_grant_permission(
     }
     change(&call, &|auth| match request.name.as_str() {
         ROOT => Ok(()),
+        // In etcd's v3 API, this is an ordinary name.
+        GUEST => Err(error::precondition(
+            "clients without a login have the role guest: use another name, or `quorate v2 role grant guest` to make keys public",
+        )),
         name => change_role(auth, name, |role| role.grant(grant.clone())),
     })
     .await?;

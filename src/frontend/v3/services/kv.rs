@@ -1,5 +1,6 @@
 //! The service KV: ranges, puts, deletes, transactions and compaction.
 
+use super::expected_response::{self, Returned};
 use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
@@ -117,23 +118,27 @@ pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<Encoded> 
 }
 
 pub(crate) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result<Encoded> {
-    let command = Command::Txn(Txn::of(Op::Delete(validate::keys(&request.key, &request.range_end)?)));
+    let keys = validate::keys(&request.key, &request.range_end)?;
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
-    let applied = call.write(command, &|permit| may_delete(permit, &request)).await?;
-    respond(&call, render::is_small(&applied.txn), move |call| {
-        let [OpResult::Delete { deleted, .. }] = &applied.txn.results[..] else {
-            return Err(render::mismatch());
-        };
-        let previous = if request.prev_kv { deleted.pairs() } else { &[] };
-        let prev_kvs = Renderer::new(call.response_bytes_max()).pairs(previous, false);
-        Ok(pb::DeleteRangeResponse {
-            header: call.header(applied.revision),
-            deleted: deleted.len().try_into().unwrap_or(i64::MAX),
-            prev_kvs: prev_kvs.map_err(|status| after_write(&status))?,
+    let is_allowed = |permit: &Permit| may_delete(permit, &request);
+    let returned = Vec::from_iter(request.prev_kv.then(|| Returned::of_delete(keys.clone())));
+    let responder = expected_response::prepare(&call, returned, &is_allowed).await?;
+    let applied = call.write(Command::Txn(Txn::of(Op::Delete(keys))), &is_allowed).await?;
+    responder
+        .respond(render::is_small(&applied.txn), move |call| {
+            let [OpResult::Delete { deleted, .. }] = &applied.txn.results[..] else {
+                return Err(render::mismatch());
+            };
+            let previous = if request.prev_kv { deleted.pairs() } else { &[] };
+            let prev_kvs = Renderer::new(call.result_bytes_max()).pairs(previous, false);
+            Ok(pb::DeleteRangeResponse {
+                header: call.header(applied.revision),
+                deleted: deleted.len().try_into().unwrap_or(i64::MAX),
+                prev_kvs: prev_kvs.map_err(|status| after_write(&status))?,
+            })
         })
-    })
-    .await
+        .await
 }
 
 pub(crate) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Encoded> {
@@ -176,13 +181,21 @@ async fn write_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Enco
         Some(Box::pin(call.app.member.long_work().large_txn(call.connection.id())).await)
     };
     validate::write_size(&request, &call.app.config)?;
-    let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
-    respond(&call, render::is_small(&applied.txn), move |call| {
-        let response = Renderer::new(call.response_bytes_max()).txn(&request, &applied.txn);
-        let response = response.map_err(|status| after_write(&status))?;
-        Ok(pb::TxnResponse { header: call.header(applied.revision), ..response })
-    })
-    .await
+    let is_allowed = |permit: &Permit| may_txn(permit, &request);
+    let responder = expected_response::prepare(&call, Returned::of_txn(&request, &txn), &is_allowed).await?;
+    let writes = [&txn.failure, &txn.success].map(|ops| expected_response::writes(ops));
+    let applied = call.write(Command::Txn(txn), &is_allowed).await?;
+    responder
+        .respond(render::is_small(&applied.txn), move |call| {
+            let response = if writes[usize::from(applied.txn.succeeded)] {
+                let response = Renderer::new(call.result_bytes_max()).txn(&request, &applied.txn);
+                response.map_err(|status| after_write(&status))?
+            } else {
+                Renderer::new(call.response_bytes_max()).txn(&request, &applied.txn)?
+            };
+            Ok(pb::TxnResponse { header: call.header(applied.revision), ..response })
+        })
+        .await
 }
 
 pub(crate) async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse> {

@@ -4,6 +4,7 @@ pub(super) mod alarm;
 pub(super) mod auth;
 pub(super) mod cluster;
 pub(super) mod election;
+mod expected_response;
 pub(super) mod health;
 pub(super) mod keep_alive;
 pub(super) mod kv;

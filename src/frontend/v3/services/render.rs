@@ -13,7 +13,7 @@ use tonic::Status;
 pub(super) use crate::member::long_work::SMALL_RESPONSE_BYTES;
 
 /// Upper bound of the numbers and tags of an encoded pair, in bytes.
-const PAIR_BYTES: usize = 64;
+pub(super) const PAIR_BYTES: usize = 64;
 
 pub(super) fn pair(node: &Node) -> KeyValue {
     let Fields { create_revision, mod_revision, version, lease, .. } = node.fields();
