@@ -72,7 +72,8 @@ impl Front {
 
     /// The parts of a backup of this state.
     pub(crate) fn backup(&self, view: &View) -> io::Result<impl Stream<Item = io::Result<Bytes>> + use<>> {
-        let chunks = admin::backup::encode(&self.0, view, admin::backup::begin(&self.0, view)?)?;
+        let backup = admin::backup::begin(&self.0, view, crate::transfer::tokens::Tokens::Shown)?;
+        let chunks = admin::backup::encode(&self.0, view, backup)?;
         Ok(chunks.map_err(|TooSlow| io::Error::other("the backup took too long, or too much memory")))
     }
 }

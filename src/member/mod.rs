@@ -39,6 +39,7 @@ pub(crate) mod shares;
 mod stall;
 pub(crate) mod stats;
 mod status;
+pub(crate) mod token_aliases;
 mod view;
 pub(crate) mod watch;
 

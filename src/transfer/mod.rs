@@ -21,6 +21,7 @@ mod source;
 #[cfg(test)]
 #[cfg(feature = "server")]
 mod tests;
+pub(crate) mod tokens;
 pub mod undo;
 
 #[cfg(feature = "server")]

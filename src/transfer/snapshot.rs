@@ -8,12 +8,13 @@
 
 use super::backup::head_of;
 use super::bolt::{Item, Writer};
+use super::tokens::{self, Tokens};
 use crate::auth::{Auth, Grant, ROOT};
 use crate::member::{Handle, View};
 use crate::proto::etcd::{KeyValue, Lease, Permission, Role, User, UserOptions};
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};
-use crate::replica::{node_pages, v3_head};
+use crate::replica::v3_head;
 use crate::store::v3::is_reserved;
 use crate::store::{ClusterTime, Key, Node, Store};
 use bytes::Bytes;
@@ -139,7 +140,8 @@ impl Snapshot {
             file.bucket(empty, [])?;
         }
         let head = Record { body: Some(Body::Head(self.head.clone())) };
-        let records = std::iter::once(head).chain(node_pages(self.store.clone()).map(without_shared_values));
+        let pages = tokens::pages(self.store.clone(), Tokens::of_download(auth.enabled));
+        let records = std::iter::once(head).chain(pages.map(without_shared_values));
         let numbered = records
             .zip(0_u64..)
             .map(|(record, number)| (number.to_be_bytes().into(), record.encode_to_vec()));

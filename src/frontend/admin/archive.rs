@@ -11,6 +11,7 @@ use crate::member::{BackendError, Consistency};
 use crate::proto::archive::Position;
 use crate::replica::LIMITS_VERSION;
 use crate::transfer::backup::BackupStream;
+use crate::transfer::tokens::Tokens;
 use hyper::StatusCode;
 use prost::Message as _;
 use std::time::UNIX_EPOCH;
@@ -44,7 +45,8 @@ async fn serve(app: &App, query: Option<&str>, caller: &Caller) -> Result<Respon
             return Err(Refusal::Denied.into());
         }
         let head = state.base_head(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-        return backup::send(app, &view, BackupStream::with_head(head, state.store))
+        let tokens = if state.auth.enabled { Tokens::Shown } else { Tokens::Aliased };
+        return backup::send(app, &view, BackupStream::with_tokens(head, state.store, tokens))
             .map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, error));
     }
     let after = match (given.get("index")?, given.get("term")?) {

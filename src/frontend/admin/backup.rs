@@ -6,6 +6,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::download::{self, Sender, TooSlow};
 use crate::member::{Consistency, View};
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
+use crate::transfer::tokens::{self, Tokens};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
 use hyper::StatusCode;
@@ -37,28 +38,35 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
         Ok(view) => view,
         Err(error) => return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     };
-    let mut response = match begin(app, &view).and_then(|backup| send(app, &view, backup)) {
+    let needs_login = view.summary.auth.enabled;
+    let mut response = match begin(app, &view, Tokens::of_download(needs_login))
+        .and_then(|backup| send(app, &view, backup))
+    {
         Ok(response) => response,
         Err(error) => return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     };
-    let (users, roles) = (view.summary.auth.users.len(), view.summary.auth.roles.len());
-    if !view.summary.auth.enabled
-        && users + roles > 0
-        && let Ok(text) = format!("{users} users and {roles} roles").parse()
-    {
+    if !needs_login && let Some(text) = omitted(&view).and_then(|text| text.parse().ok()) {
         response.headers_mut().insert(OMITTED_HEADER, text);
     }
     response
 }
 
-pub(crate) fn begin(app: &App, view: &View) -> io::Result<BackupStream> {
+/// Describes what a backup without a login lacks.
+fn omitted(view: &View) -> Option<String> {
+    let (users, roles) = (view.summary.auth.users.len(), view.summary.auth.roles.len());
+    let of_auth = (users + roles > 0).then(|| format!("{users} users and {roles} roles"));
+    let of_service = tokens::exist(&view.store).then(|| "the discovery tokens".to_owned());
+    of_auth.into_iter().chain(of_service).reduce(|first, second| format!("{first}, and {second}"))
+}
+
+pub(crate) fn begin(app: &App, view: &View, tokens: Tokens) -> io::Result<BackupStream> {
     if view.summary.migration.as_ref().is_some_and(|migration| !migration.is_finished()) {
         // The TTLs of the copy are not final.
         return Err(io::Error::other(
             "this cluster copies the keys of an etcd; back it up after the cut-over",
         ));
     }
-    Ok(BackupStream::new(view, &app.member))
+    Ok(BackupStream::new(view, &app.member, tokens))
 }
 
 /// Starts to send a backup of `view`, or of a later state.

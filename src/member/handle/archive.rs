@@ -4,6 +4,7 @@ use super::Handle;
 use crate::member::bootstrap_of;
 use crate::member::core::input::DriverInput;
 use crate::member::long_work::on_blocking_thread;
+use crate::member::token_aliases::{alias, rename_in_entry};
 use crate::member::{BackendError, Consistency, Summary};
 use crate::proto::archive::{Chunk, Confirmation, Lineage, LogEntry, Position};
 use crate::replica::{LogPosition, State, clocks_of, without_passwords};
@@ -52,7 +53,7 @@ impl Handle {
     }
 
     /// Returns a few megabytes of the committed entries after a position. Without a position, returns
-    /// the present one. The entries have passwords only while authentication is enabled.
+    /// the present one. The entries have passwords and discovery tokens only while authentication is enabled.
     pub(crate) async fn log_after(&self, after: Option<Position>, is_root: bool) -> Result<Chunk, LogError> {
         let (shared, clock) = (&self.running()?.log, self.clock());
         let summary = Arc::clone(&self.read(Consistency::Linearizable).await?.summary);
@@ -85,7 +86,7 @@ fn read(
     after: Option<Position>,
     applied: &Summary,
     confirmation: Confirmation,
-    with_passwords: bool,
+    with_secrets: bool,
 ) -> Result<Chunk, LogError> {
     let (index, last) = readable_indexes(log, after, applied)?;
     let (LogPosition { term, .. }, entries) =
@@ -104,7 +105,10 @@ fn read(
     let entries = entries.iter().map(|entry| LogEntry {
         term: entry.term,
         changes_members: entry.get_entry_type() != EntryType::EntryNormal,
-        data: if with_passwords { entry.data.clone() } else { without_passwords(entry) },
+        data: match entry.get_entry_type() {
+            EntryType::EntryNormal if !with_secrets => rename_in_entry(without_passwords(entry), &alias),
+            _ => entry.data.clone(),
+        },
     });
     Ok(Chunk {
         cluster_id: 0,

@@ -9,6 +9,7 @@ use crate::transfer::backup::{BackupError, BackupReader};
 use crate::transfer::point::{Point, show_time};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
+use crate::transfer::tokens;
 use prost::Message as _;
 use raft::eraftpb::Entry;
 use std::path::Path;
@@ -178,6 +179,7 @@ fn apply(
         time.get_or_insert(ClusterTime(cluster_ms.saturating_sub(later_by_ms).min(COUNTER_MAX)));
     };
     for entry in entries_after(chunk, state.applied.index)? {
+        let entry = tokens::with_names_of(&state.store, entry);
         match point {
             Point::Latest => state.replay(&[entry])?,
             Point::Revision(revision) => state.replay_until(&entry, revision)?,

@@ -6,6 +6,7 @@ use crate::store::v3::Revision;
 use crate::transfer::backup::BackupError;
 use crate::transfer::point::{Point, show_time};
 use crate::transfer::progress::Progress;
+use crate::transfer::tokens;
 use prost::Message as _;
 use std::path::Path;
 
@@ -36,6 +37,7 @@ pub(crate) fn visit_revisions<E: From<BackupError>>(
             })?;
             progress.add(chunk.encoded_len());
             for entry in entries_after(&chunk, state.applied.index).map_err(damaged)? {
+                let entry = tokens::with_names_of(&state.store, entry);
                 for revision in state.replay_revisions(&entry).map_err(damaged)? {
                     if is_wanted(revision.number, revision.origin.wall_ms) {
                         visit(&revision)?;

@@ -1,8 +1,8 @@
 //! Backups of the keyspace, and new clusters from them.
 //!
 //! A backup contains every key of one moment, also the hidden ones, with values, indexes and
-//! remaining TTLs. It does not contain the members, the log or the event history. It contains the users
-//! and roles, unless a member sends it while authentication is disabled, and the limits of tenants.
+//! remaining TTLs. It does not contain the members, the log or the event history. It contains the limits of
+//! tenants. It contains users, roles and discovery tokens, unless a member sends it while authentication is disabled.
 //!
 //! - A member sends a backup while it encodes it (`GET /v2/backup`, `stream`). This and `quorate backup` use
 //!   only a part of a core (`pace`).
@@ -41,7 +41,7 @@ pub(crate) use source::Source;
 pub(crate) use stopped::{Salvaged, salvage, stopped_state};
 pub(crate) use stream::{BackupStream, head_of};
 
-/// The header of `/v2/backup` that counts the users and roles that the backup lacks.
+/// The header of `/v2/backup` that names the users, roles and discovery tokens that the backup lacks.
 pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";
 
 /// Whether `path` is a file of any type, or a directory that `etcdctl backup` has written.

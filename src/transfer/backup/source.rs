@@ -148,7 +148,7 @@ impl<'a> Source<'a> {
         {
             (self.warn)(&format!(
                 "the backup lacks {omitted}, because a member only sends them while authentication is enabled. \
-                 `quorate ctl user list` and `quorate ctl role list` name them"
+                 `quorate backup --data-dir` saves them from a stopped member"
             ));
         }
         Ok((start, response))

@@ -4,9 +4,10 @@ use super::MAGIC;
 use crate::member::{Handle, View};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Member, Membership, Record};
-use crate::replica::{State, V3_VERSION, auth_record, membership_record, node_pages, v3_head};
+use crate::replica::{State, V3_VERSION, auth_record, membership_record, v3_head};
 use crate::storage::Checksum;
 use crate::store::Store;
+use crate::transfer::tokens::{self, Tokens};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use std::fmt;
@@ -31,8 +32,8 @@ impl fmt::Debug for BackupStream {
 
 impl BackupStream {
     /// Starts a backup of this view.
-    pub(crate) fn new(view: &View, member: &Handle) -> Self {
-        Self::with_head(head_of(view, member), view.store.clone())
+    pub(crate) fn new(view: &View, member: &Handle, tokens: Tokens) -> Self {
+        Self::with_tokens(head_of(view, member), view.store.clone(), tokens)
     }
 
     /// Starts a backup of the state of a member that does not run.
@@ -52,11 +53,15 @@ impl BackupStream {
     }
 
     pub(crate) fn with_head(head: Head, store: Store) -> Self {
+        Self::with_tokens(head, store, Tokens::Shown)
+    }
+
+    pub(crate) fn with_tokens(head: Head, store: Store, tokens: Tokens) -> Self {
         let v3 = v3_head(&store);
         let command_version = head.command_version.max(v3.map_or(0, |_| V3_VERSION));
         let head = Record { body: Some(Body::Head(Head { command_version, v3, ..head })) };
         Self {
-            records: Box::new(std::iter::once(head).chain(node_pages(store))),
+            records: Box::new(std::iter::once(head).chain(tokens::pages(store, tokens))),
             checksum: Checksum::default(),
             buffer: BytesMut::from(MAGIC),
             complete: false,
