@@ -56,5 +56,7 @@ pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
 pub(crate) use running::{RunningCluster, await_token, read_size, read_token, register_cluster};
+#[cfg(feature = "server")]
+pub(crate) use service::parse_url;
 pub use settings::{DiscoveryService, V3Settings};
 pub(crate) use waiting_room::{ROOM_HEADER, ROOM_SUFFIX};

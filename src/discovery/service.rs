@@ -68,19 +68,26 @@ pub(super) struct Service {
     token_index: u64,
 }
 
+/// Parses a discovery URL, and checks its form.
+pub(crate) fn parse_url(url: &str) -> Result<Url, DiscoveryError> {
+    let bad = |reason: String| DiscoveryError::BadUrl { url: redact(url), reason };
+    let parsed = Url::parse(url).map_err(|error| bad(error.to_string()))?;
+    if !matches!(parsed.scheme(), "http" | "https") || !parsed.has_host() {
+        return Err(bad("it must begin with http:// or https:// and a host".to_owned()));
+    }
+    if parsed.query().is_some() || parsed.fragment().is_some() {
+        return Err(bad("it must not have a query or a fragment".to_owned()));
+    }
+    if parsed.path() == "/" {
+        return Err(bad("it contains no token".to_owned()));
+    }
+    Ok(parsed)
+}
+
 impl Service {
     pub(super) fn new(url: &str, tls: &TlsFiles, timing: Timing) -> Result<Self, DiscoveryError> {
         let bad = |reason: String| DiscoveryError::BadUrl { url: redact(url), reason };
-        let parsed = Url::parse(url).map_err(|error| bad(error.to_string()))?;
-        if !matches!(parsed.scheme(), "http" | "https") || !parsed.has_host() {
-            return Err(bad("it must begin with http:// or https:// and a host".to_owned()));
-        }
-        if parsed.query().is_some() || parsed.fragment().is_some() {
-            return Err(bad("it must not have a query or a fragment".to_owned()));
-        }
-        if parsed.path() == "/" {
-            return Err(bad("it contains no token".to_owned()));
-        }
+        let parsed = parse_url(url)?;
         let tls = if parsed.scheme() == "https" { tls } else { &TlsFiles::default() };
         let builder = http::builder(Duration::from_secs(5)).tcp_keepalive(Duration::from_secs(30));
         let client = discovery_client(tls, builder).map_err(|error| bad(error_chain(&error)))?;

@@ -15,7 +15,7 @@ use futures_util::future::select_all;
 use reqwest::Url;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
@@ -50,7 +50,7 @@ struct Host {
 /// # Errors
 /// The text names the host. The kind is `TimedOut` if its first look-up has not ended within `patience`.
 pub(crate) async fn resolve(host: &str, port: u16, patience: Duration) -> io::Result<Vec<SocketAddr>> {
-    let ask_system = |host: &str| Ok((host, 0).to_socket_addrs()?.collect());
+    let ask_system = |host: &str| look_up(host, 0);
     let mut addresses = match host.parse::<IpAddr>() {
         Ok(ip) => vec![(ip, 0).into()],
         Err(_) => resolve_with(host, patience, ask_system).await?,
@@ -59,6 +59,16 @@ pub(crate) async fn resolve(host: &str, port: u16, patience: Duration) -> io::Re
         address.set_port(port);
     }
     Ok(addresses)
+}
+
+/// Asks the system for the addresses of a host, and blocks until it answers.
+///
+/// `localhost` is always the loopback interface (RFC 6761). If `/etc/hosts` lacks it, a search domain could lead elsewhere.
+pub(crate) fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if host.strip_suffix('.').unwrap_or(host).eq_ignore_ascii_case("localhost") {
+        return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
+    }
+    Ok((host, port).to_socket_addrs()?.collect())
 }
 
 /// Connects to the first address of a host that accepts. `patience` is for [`resolve`].

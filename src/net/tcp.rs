@@ -1,6 +1,5 @@
 //! TCP sockets: their options, outgoing connections, and listeners for an address that the machine does not have yet.
 
-use futures_util::future::select_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustix::io::Errno;
 use rustix::net::sockopt;
@@ -8,16 +7,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 
 /// Maximum length of the accept queue. The kernel limits it to `net.core.somaxconn`. When a member
 /// fails, all of its watchers connect to the others at once, and a client whose SYN is dropped
 /// because the queue is full retries only after a second.
 const BACKLOG: u32 = 65_535;
-
-/// How often a [`Fallback`] looks for its address.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An idle connection is probed this often, and ends after [`PROBES_MAX`] probes without an answer. Otherwise,
 /// a watch at a dead machine would wait for hours.
@@ -101,76 +96,6 @@ fn new_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     // Without this, a restarted member cannot listen while old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     Ok(socket)
-}
-
-/// Listens on all interfaces until the machine gets its own address, and then only on the wanted ones.
-///
-/// The address comes late if the network starts after the member. Behind NAT, it never comes.
-pub(crate) struct Fallback {
-    /// Not empty. The first address is the missing one.
-    wanted: Vec<SocketAddr>,
-    state: Mutex<State>,
-}
-
-struct State {
-    sockets: Vec<TcpListener>,
-    /// `None` when a socket has the missing address.
-    next_check: Option<Instant>,
-}
-
-impl Fallback {
-    /// The first of the `wanted` addresses is the missing one.
-    pub(crate) fn new(everywhere: TcpListener, wanted: Vec<SocketAddr>) -> Self {
-        let state = State { sockets: vec![everywhere], next_check: Some(Instant::now()) };
-        Self { wanted, state: Mutex::new(state) }
-    }
-
-    /// Is cancel safe. Only this function looks for the address.
-    pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let mut state = self.state.lock().await;
-        while let Some(next_check) = state.next_check {
-            tokio::select! {
-                biased;
-                () = sleep_until(next_check) => {}
-                accepted = accept_any(&state.sockets) => return accepted,
-            }
-            self.leave_if_possible(&mut state);
-        }
-        accept_any(&state.sockets).await
-    }
-
-    fn leave_if_possible(&self, state: &mut State) {
-        let missing = self.wanted[0];
-        state.next_check = Some(Instant::now() + CHECK_INTERVAL);
-        if !has_address(missing.ip()) {
-            return;
-        }
-
-        // The old socket occupies the port on every address. Its connections stay open.
-        state.sockets.clear();
-        for &address in &self.wanted {
-            match listen(address) {
-                Ok(socket) => state.sockets.push(socket),
-                Err(error) => {
-                    tracing::warn!("cannot listen on {address}: {error}");
-                    continue;
-                }
-            }
-            if address == missing {
-                state.next_check = None;
-                tracing::info!(
-                    "this machine now has the address {missing}, so the member has left the other interfaces"
-                );
-            }
-        }
-    }
-}
-
-async fn accept_any(sockets: &[TcpListener]) -> io::Result<(TcpStream, SocketAddr)> {
-    if sockets.is_empty() {
-        return std::future::pending().await;
-    }
-    select_all(sockets.iter().map(|socket| Box::pin(socket.accept()))).await.0
 }
 
 #[cfg(test)]

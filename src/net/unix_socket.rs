@@ -3,7 +3,7 @@
 //! Both kinds use the same system calls, so the types and the futures of a connection exist only once.
 //! Only their addresses and options differ: these calls fail for a Unix socket.
 
-use crate::net::tcp::Fallback;
+use crate::net::named_listener::NamedListener;
 use rustix::net::{AddressFamily, getsockname};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -31,24 +31,23 @@ fn into_tcp_stream(stream: UnixStream) -> io::Result<TcpStream> {
 /// A listener of either kind.
 pub(crate) enum Acceptor {
     Tcp(TcpListener),
-    Fallback(Box<Fallback>),
+    Named(NamedListener),
     Unix(UnixListener),
 }
 
 impl Acceptor {
-    /// With `wanted` addresses, the listener is a [`Fallback`].
-    pub(crate) fn tcp(listener: TcpListener, wanted: Vec<SocketAddr>) -> Self {
-        if wanted.is_empty() {
-            Self::Tcp(listener)
-        } else {
-            Self::Fallback(Box::new(Fallback::new(listener, wanted)))
+    /// With a `host`, it listens on all addresses of that name.
+    pub(crate) fn tcp(listener: TcpListener, host: Option<String>) -> Self {
+        match host.zip(listener.local_addr().ok()) {
+            Some((host, address)) => Self::Named(NamedListener::new(listener, address, host)),
+            None => Self::Tcp(listener),
         }
     }
 
     /// Like [`Self::tcp`], but the listener may be a Unix socket in the type of TCP.
-    pub(crate) fn new(listener: TcpListener, wanted: Vec<SocketAddr>) -> io::Result<Self> {
+    pub(crate) fn new(listener: TcpListener, host: Option<String>) -> io::Result<Self> {
         if !is_unix(&listener)? {
-            return Ok(Self::tcp(listener, wanted));
+            return Ok(Self::tcp(listener, host));
         }
         UnixListener::from_std(OwnedFd::from(listener.into_std()?).into()).map(Self::Unix)
     }
@@ -57,7 +56,7 @@ impl Acceptor {
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, mut address) = match self {
             Self::Tcp(listener) => listener.accept().await,
-            Self::Fallback(listener) => listener.accept().await,
+            Self::Named(listener) => listener.accept().await,
             Self::Unix(listener) => accept(listener).await,
         }?;
         address.set_ip(address.ip().to_canonical());

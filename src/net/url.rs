@@ -87,10 +87,7 @@ impl HttpUrl {
     /// The `host:port` to listen on. A URL without a host means all IPv4 interfaces.
     #[must_use]
     pub fn listen_address(&self) -> String {
-        if self.host.is_empty() {
-            return format!("0.0.0.0:{}", self.port);
-        }
-        host_port(&self.host, self.port)
+        host_port(self.listen_host(), self.port)
     }
 
     /// Whether the host means all interfaces. Other machines cannot connect to such a URL.
@@ -117,9 +114,14 @@ impl HttpUrl {
         Self::with_scheme(self.is_https, host, self.port)
     }
 
-    /// The same URL with the address that means all interfaces. `::` includes IPv4.
-    pub(crate) fn on_all_interfaces(&self) -> Self {
-        self.with_host(if self.ip().is_some_and(|ip| ip.is_ipv6()) { "::" } else { "0.0.0.0" })
+    /// The host to listen on. A URL without a host means all IPv4 interfaces.
+    pub(crate) fn listen_host(&self) -> &str {
+        if self.host.is_empty() { "0.0.0.0" } else { &self.host }
+    }
+
+    /// Looks the host up, and blocks meanwhile.
+    pub(crate) fn addresses(&self) -> std::io::Result<Vec<std::net::SocketAddr>> {
+        super::resolver::look_up(self.listen_host(), self.port)
     }
 
     /// The same URL with `https`.

@@ -11,10 +11,10 @@ use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::force_new_cluster::{self, Order};
-use super::start::listen::KeptPorts;
+use super::start::listen::{KeptPorts, addresses_of};
 use super::start::member::RecoveredMember;
-use super::start::ports::{Ports, addresses_of};
-use super::start::restore::restore_in_place;
+use super::start::ports::Ports;
+use super::start::restore::{restore_alone, restore_unless_running};
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::start::unused_token;
@@ -114,7 +114,8 @@ impl Server {
         let mut launch = Launch { config, tls, machine, purpose, phase, core, announced, tasks };
 
         // The rest of the start may wait for long, so the client port answers health checks already.
-        let (serving, peer_listeners) = launch.serve_clients(ports, &way, locked.is_none());
+        let jwt = super::preflight::load_jwt(&launch.config)?;
+        let (serving, peer_listeners) = launch.serve_clients(ports, jwt, &way, locked.is_none());
         let agent = Agent::new(machine, &launch.config, &launch.tls);
         let (data_dir, member) =
             launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
@@ -221,7 +222,13 @@ struct Signals {
 
 impl Launch<'_> {
     /// Also returns the listeners for other members.
-    fn serve_clients(&mut self, ports: Ports, way: &Way, takes_over: bool) -> (Serving, Vec<Listener>) {
+    fn serve_clients(
+        &mut self,
+        ports: Ports,
+        jwt: Option<frontend::Jwt>,
+        way: &Way,
+        takes_over: bool,
+    ) -> (Serving, Vec<Listener>) {
         let Self { config, tls, tasks, .. } = self;
         let forwarder = (self.purpose == Purpose::Forward).then(|| Forwarder::new(self.machine, config, tls));
         let serve_config = frontend::ServeConfig {
@@ -229,6 +236,7 @@ impl Launch<'_> {
             metrics_addresses: ports.metrics_addresses,
             optional_tls_addresses: ports.optional_tls_addresses,
             takes_over,
+            jwt: jwt.map(Arc::new),
             core_runtime: Some(self.core.clone()),
             ..serve_config(config, tls)
         };
@@ -266,7 +274,8 @@ impl Launch<'_> {
         agent: Option<&Agent>,
     ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
         let Self { config, tls, phase, tasks, purpose, .. } = self;
-        let is_newcomer = config.can_join_by_itself() && (way == Way::Seek || *purpose == Purpose::Forward);
+        let seeks = matches!(way, Way::Seek | Way::Restore(_));
+        let is_newcomer = config.can_join_by_itself() && (seeks || *purpose == Purpose::Forward);
         let _answering =
             is_newcomer.then(|| newcomer::serve(self.machine, config, peer_listeners)).transpose()?;
         if let Some((forwarder, agent)) = serving.forwarder.clone().zip(agent) {
@@ -443,7 +452,12 @@ async fn open_data(
         (_, Some(dir)) if order.is_some() => (bootstrap::reopen(config, &dir, order)?, dir),
         (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, None)?, dir),
         (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, Some(Order::Flag))?, dir),
-        (Way::Restore(file), Some(dir)) => (restore_in_place(config, &dir, &file)?, dir),
+        (Way::Restore(file), Some(dir)) if config.force_new_cluster => {
+            (restore_alone(config, &dir, &file)?, dir)
+        }
+        (Way::Restore(file), Some(dir)) => {
+            (Box::pin(restore_unless_running(config, &dir, &file, tls, agent, phase)).await?, dir)
+        }
         (Way::Join | Way::Found | Way::Seek, Some(dir)) => {
             (bootstrap::create_member(config, &dir, tls, agent, phase).await?, dir)
         }
@@ -513,12 +527,6 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
         slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),
         needs_stable_peers: config.is_etcd3 && config.strict_reconfig_check,
         auth_token_ttl: config.auth_token_ttl.min(FOREVER),
-        // `preflight` has warned about an error.
-        jwt: config
-            .jwt_options
-            .as_deref()
-            .and_then(|options| frontend::Jwt::load(options).ok())
-            .map(Arc::new),
         max_streams: config.max_streams,
         ping_interval: config.grpc_keepalive_interval.min(FOREVER),
         ping_timeout: config.grpc_keepalive_timeout.min(FOREVER),

@@ -3,15 +3,18 @@
 
 use super::config::{Config, ConfigError, HttpUrl};
 use super::error::StartError;
+#[cfg(feature = "server")]
+use super::start::listen::Chosen;
 use super::start::saved_data;
 use super::start::way::Way;
 use super::tls;
+use crate::frontend::Jwt;
 use crate::storage;
 use crate::text::quoted;
 use crate::text::setting::Setting;
 use std::collections::BTreeSet;
 use std::fs::Metadata;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -54,10 +57,7 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
             ));
         }
     }
-    // Released versions ignore the flag, so it must not prevent a start.
-    if let Some(Err(error)) = config.jwt_options.as_deref().map(crate::frontend::Jwt::load) {
-        warnings.push(format!("-auth-token jwt is ignored, so signed tokens are refused: {error}"));
-    }
+    load_jwt(config)?;
     // Both ports may use the same file.
     let mut seen = BTreeSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));
@@ -67,6 +67,12 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
         return Err(ConfigError(format!("{strict} allows no warnings: {all}")).into());
     }
     Ok(())
+}
+
+/// Reads the keys of `-auth-token jwt`.
+pub(super) fn load_jwt(config: &Config) -> Result<Option<Jwt>, ConfigError> {
+    let jwt = config.jwt_options.as_deref().map(Jwt::load).transpose();
+    jwt.map_err(|error| ConfigError(format!("cannot use -auth-token jwt: {error}")))
 }
 
 /// Warns if all users of the machine can read or replace the secret. A pipe has no such users.
@@ -90,19 +96,28 @@ pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), Sta
     crate::logging::check_outputs(&config.log_outputs).map_err(ConfigError)?;
     check(&mut config, warnings)?;
     let mut taken: Vec<SocketAddr> = Vec::new();
-    for (urls, fallback, what) in [
-        (&config.client_sockets(), config.client_listen_fallback, "clients"),
-        (&config.listen_peer_urls, config.peer_listen_fallback, "peers"),
-        (&config.listen_metrics_urls, false, "metrics"),
+    for (urls, chosen, what) in [
+        (&config.client_sockets(), Chosen::for_clients(&config), "clients"),
+        (&config.listen_peer_urls, Chosen::for_peers(&config), "peers"),
+        (&config.listen_metrics_urls, Chosen::Directly, "metrics"),
     ] {
         for url in urls.iter().filter(|url| !url.is_socket()) {
-            let address = url.listen_address();
-            let bound = match try_to_bind(&address) {
-                Ok(bound) => bound,
-                Err(error) if fallback && error.kind() == std::io::ErrorKind::AddrNotAvailable => {
-                    (std::net::Ipv4Addr::UNSPECIFIED, url.port()).into()
+            let (address, is_derived) = (url.listen_address(), chosen != Chosen::Directly);
+            let failed = |source| StartError::Listen { address: address.clone(), what, source };
+            let addresses = match url.addresses() {
+                Err(error) if is_derived => {
+                    warnings
+                        .push(format!("cannot look up {}, so the member would wait: {error}", url.host()));
+                    continue;
                 }
-                Err(source) => return Err(StartError::Listen { address, what, source }),
+                addresses => addresses.map_err(failed)?,
+            };
+            warnings.extend(chosen.warning(url, &addresses));
+            let bound = match try_to_bind(&addresses) {
+                Err(error) if is_derived && error.kind() == std::io::ErrorKind::AddrNotAvailable => continue,
+                // A host name may have the address 127.0.0.1.
+                Ok(bound) if is_derived && what == "clients" && taken.contains(&bound) => continue,
+                bound => bound.map_err(failed)?,
             };
             let includes = |one: &SocketAddr, other: &SocketAddr| {
                 let is_all = one.ip().is_unspecified() && (one.is_ipv6() || other.is_ipv4());
@@ -115,10 +130,6 @@ pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), Sta
                 );
             }
             taken.push(bound);
-            // Like the member, which then has a single socket for all interfaces.
-            if fallback && bound.ip().is_unspecified() {
-                break;
-            }
         }
     }
     Ok(())
@@ -127,10 +138,10 @@ pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), Sta
 /// Returns the first address of a host on which this user could listen, if its port was free. The socket
 /// does not listen, so it does not disturb a member that starts at the same time.
 #[cfg(feature = "server")]
-fn try_to_bind(address: &str) -> std::io::Result<SocketAddr> {
+fn try_to_bind(addresses: &[SocketAddr]) -> std::io::Result<SocketAddr> {
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
     let mut failure = AddrNotAvailable.into();
-    for address in address.to_socket_addrs()? {
+    for &address in addresses {
         match crate::net::tcp::bind(address) {
             Err(error) if error.kind() != AddrInUse => failure = error,
             _ => return Ok(address),
@@ -156,9 +167,8 @@ pub(crate) fn use_listed_urls(config: &mut Config) {
 }
 
 fn is_same(one: &HttpUrl, other: &HttpUrl) -> bool {
-    let addresses = |url: &HttpUrl| -> BTreeSet<SocketAddr> {
-        url.listen_address().to_socket_addrs().into_iter().flatten().collect()
-    };
+    let addresses =
+        |url: &HttpUrl| -> BTreeSet<SocketAddr> { url.addresses().into_iter().flatten().collect() };
     let are_ports = !one.is_socket() && !other.is_socket();
     one == other
         || are_ports && one.is_https() == other.is_https() && !addresses(one).is_disjoint(&addresses(other))

@@ -13,6 +13,8 @@ const CLIENT_URLS: &str = "client-urls";
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub cluster_id: u64,
+    /// Those of its first start.
+    pub peer_urls: Vec<String>,
     /// Only a hint: empty if the note is missing or damaged.
     pub client_urls: Vec<String>,
 }
@@ -26,7 +28,11 @@ impl Owner {
         let client_urls =
             String::from_utf8_lossy(&note.unwrap_or_default()).lines().map(str::to_owned).collect();
         let identity = Identity::read(&member.join("identity"))?;
-        Ok(identity.map(|identity| Self { cluster_id: identity.cluster_id, client_urls }))
+        Ok(identity.map(|identity| Self {
+            cluster_id: identity.cluster_id,
+            peer_urls: identity.peer_urls,
+            client_urls,
+        }))
     }
 
     /// Saves the client URLs if they have changed. A full disk must not prevent a start.

@@ -1,5 +1,6 @@
 //! Text that a person reads. This module uses no other, so every module may use it.
 
+pub(crate) mod comment;
 pub(crate) mod setting;
 pub(crate) mod user_input;
 

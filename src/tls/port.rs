@@ -43,8 +43,8 @@ pub struct Listener {
     pub socket: TcpListener,
     /// `None` if the connections are not encrypted.
     pub tls: Option<Arc<TlsPort>>,
-    /// Empty, unless the socket is for all interfaces only because the machine lacks the first of these addresses.
-    pub wanted: Vec<std::net::SocketAddr>,
+    /// A name on whose other addresses the member listens too. The socket has one of its addresses.
+    pub host: Option<String>,
 }
 
 impl Listener {
@@ -57,7 +57,7 @@ impl Listener {
 
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
-        Self { socket, tls: None, wanted: Vec::new() }
+        Self { socket, tls: None, host: None }
     }
 }
 

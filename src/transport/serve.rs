@@ -68,8 +68,8 @@ impl Port {
 
     /// Accepts connections until `stop` is set, then waits until they have ended. Dropping the
     /// future closes all connections.
-    pub(super) async fn serve(mut self, Listener { socket, tls, wanted }: Listener) {
-        let listener = match Acceptor::new(socket, wanted) {
+    pub(super) async fn serve(mut self, Listener { socket, tls, host }: Listener) {
+        let listener = match Acceptor::new(socket, host) {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "cannot accept connections on the peer port"),
         };

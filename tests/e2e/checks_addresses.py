@@ -3,12 +3,13 @@
 import pathlib
 import re
 import shutil
+import socket
 
 from checking import BRIDGE, check, eventually, expect, expect_equal
 from cluster import free_port
 from fleet import secret_file
 from hosts import Hosts
-from name_server import NameServer
+from name_server import A, NameServer
 
 
 def answers(ctx, url, prefix=()):
@@ -18,17 +19,17 @@ def answers(ctx, url, prefix=()):
 
 @check("addresses-of-a-member", needs=[BRIDGE])
 def addresses(ctx):
-    """A member with -addr listens on this address and on 127.0.0.1 only. With NAT, or if told so, it listens on all addresses."""
+    """A member with -addr listens on this address and on 127.0.0.1 only, even if it lacks the address. -bind-addr names others."""
     machines = Hosts(ctx, 1)
     local = machines.prefix(1)
-    first, second, public = machines.address(1), machines.address(101), machines.address(201)
+    first, second, late = machines.address(1), machines.address(101), machines.address(201)
     machines.ip("-n", machines.names[0], "addr", "add", f"{second}/24", "dev", "eth0")
 
     def start(name, host, port=4001, *flags):
         member = ctx.old_style(name, host=host, ports=(port, port + 3000), prefix=local)
         member.argv += flags
         member.start()
-        eventually(lambda: answers(ctx, f"http://{first}:{port}") or answers(ctx, f"http://{second}:{port}"), 20, f"{name} answers")
+        eventually(lambda: answers(ctx, f"http://{'127.0.0.1' if host == late else host}:{port}", local), 20, f"{name} answers")
         return member
 
     one = start("m1", first)
@@ -42,20 +43,16 @@ def addresses(ctx):
     eventually(lambda: re.search(warning, two.output()), 5, f"the warning {warning!r}")
     expect("WARN" not in one.output(), f"m1 warns: {one.output()}")
 
-    # The public address of a machine behind NAT belongs to the router.
-    translated = start("m3", public, 5001)
-    for host in (first, second):
-        expect(answers(ctx, f"http://{host}:5001"), f"a member behind NAT does not listen on {host}")
-        expect(answers(ctx, f"http://{host}:8001"), f"its peer port is not open on {host}")
-    warning = f"this machine does not have the address {public}:5001, so the member listens for clients on all interfaces"
-    expect(warning in translated.output(), f"no warning {warning!r}: {translated.output()}")
-
-    # Its own address was only late.
-    machines.ip("-n", machines.names[0], "addr", "add", f"{public}/24", "dev", "eth0")
+    # The address of a VPN comes late. That of a router with NAT never comes.
+    waiting = start("m3", late, 5001)
+    warning = f"this machine does not have the address {late}:5001, so the member waits for it. Behind NAT, it never comes: set -bind-addr"
+    expect(warning in waiting.output(), f"no warning {warning!r}: {waiting.output()}")
     for port in (5001, 8001):
-        eventually(lambda port=port: not answers(ctx, f"http://{first}:{port}"), 20, f"port {port} leaves the other addresses")
-        expect(answers(ctx, f"http://{public}:{port}"), f"port {port} is not open on the late address")
-    expect(answers(ctx, "http://127.0.0.1:5001", local), "the member has left 127.0.0.1")
+        expect(not answers(ctx, f"http://{first}:{port}"), f"port {port} is open on another address")
+    machines.ip("-n", machines.names[0], "addr", "add", f"{late}/24", "dev", "eth0")
+    for port in (5001, 8001):
+        eventually(lambda port=port: answers(ctx, f"http://{late}:{port}"), 20, f"port {port} is open on the late address")
+        expect(not answers(ctx, f"http://{first}:{port}"), f"port {port} is open on another address")
 
     start("m4", first, 6001, "-bind-addr", "0.0.0.0")
     expect(answers(ctx, f"http://{second}:6001"), "-bind-addr 0.0.0.0 does not listen on all addresses")
@@ -118,6 +115,34 @@ def use_name_server(ctx, namespace, address):
     ctx.cleanups.append(lambda: shutil.rmtree(settings, ignore_errors=True))
     settings.mkdir(parents=True)
     (settings / "resolv.conf").write_text(f"nameserver {address}\nsearch example\n")
+
+
+@check("addresses-of-a-host-name", needs=[BRIDGE])
+def host_name(ctx):
+    """A member listens on the present addresses of its name, and on no others. No name server decides what `localhost` is."""
+    machines = Hosts(ctx, 1)
+    local, first, second = machines.prefix(1), machines.address(1), machines.address(101)
+    machines.ip("-n", machines.names[0], "addr", "add", f"{second}/24", "dev", "eth0")
+    server = NameServer(machines.bridge_address, {"localhost.example": second}, {})
+    ctx.cleanups.append(server.close)
+    use_name_server(ctx, machines.names[0], machines.bridge_address)
+    (pathlib.Path("/etc/netns") / machines.names[0] / "hosts").write_text("")
+
+    def open_ports(*ports):
+        return [(ip, port) for ip in (first, second) for port in ports if answers(ctx, f"http://{ip}:{port}")]
+
+    member = ctx.old_style("m1", host="n1.example", ports=(4001, 7001), prefix=local).start()
+    eventually(lambda: "waits for an address" in member.output(), 20, "the member waits for its name")
+    expect_equal(open_ports(4001, 7001), [], "the open ports while the name has no address")
+    for ip in (first, second):
+        server.records["n1.example", A] = [socket.inet_aton(ip)]
+        eventually(lambda ip=ip: answers(ctx, f"http://{ip}:4001") and answers(ctx, f"http://{ip}:7001"), 30, f"the member is at {ip}")
+        expect_equal(open_ports(4001, 7001), [(ip, 4001), (ip, 7001)], "the open ports")
+    expect(answers(ctx, "http://127.0.0.1:4001", local), "the member does not listen on 127.0.0.1")
+
+    ctx.member("m2", *ctx.urls(), host="localhost", ports=(5001, 8001), prefix=local).start()
+    eventually(lambda: answers(ctx, "http://127.0.0.1:5001", local), 20, "localhost is 127.0.0.1")
+    expect_equal(open_ports(5001, 8001), [], "the ports of localhost that other machines reach")
 
 
 @check("dns-certificate-names-the-domain", needs=[BRIDGE])

@@ -40,6 +40,7 @@ def bad_settings(ctx):
         (["-addr", "127.0.0.1"], "addr"),
         (["-addr", "127.0.0.1:port"], "addr"),
         (["-discovery", "http://"], "discovery"),
+        (["-discovery", "http://fleet:Kx7/pQ2@127.0.0.1:4001/0123456789abcdef", "-peer-addr", "auto"], "bad discovery URL"),
     )):  # fmt: skip
         ctx.expect_refusal(ctx.member(f"m{number}", *arguments, data=False).start(), message)
     ctx.expect_refusal(ctx.member("env", env={"ETCD_HEARTBEAT_INTERVAL": "soon"}).start(), "soon")
@@ -80,6 +81,21 @@ def bad_data_dir(ctx):
     real.start()
     ctx.wait_healthy([real])
     expect_equal(ctx.get(real, "/of", quorum="true").node["value"], "etcd", "a key of the real etcd")
+
+
+@check("refuses-a-new-name-beside-the-old-data")
+def new_name(ctx):
+    """The default data directory follows from the name."""
+    member = ctx.member("m1", "-addr", "{client}", "-peer-addr", "{peer}", data=False).start()
+    ctx.wait_healthy([member])
+    ctx.put(member, "/kept", "v")
+    member.stop()
+    member.argv += ["-name", "m1"]
+    ctx.expect_refusal(member.start(), "To keep its keys, set -data-dir default.etcd")
+    expect(not (ctx.dir / "m1.etcd").exists(), "the refused start has left a directory")
+    member.argv += ["-data-dir", "default.etcd"]
+    ctx.wait_healthy([member.start()])
+    expect_equal(ctx.get(member, "/kept").node["value"], "v", "the key")
 
 
 @check("refuses-damaged-data")

@@ -50,12 +50,8 @@ struct Source {
 }
 
 impl Source {
-    fn tcp(Listener { socket, tls, wanted }: Listener) -> Self {
-        Self {
-            address: socket.local_addr().ok(),
-            entrance: Entrance::Own(Acceptor::tcp(socket, wanted)),
-            tls,
-        }
+    fn tcp(Listener { socket, tls, host }: Listener) -> Self {
+        Self { address: socket.local_addr().ok(), entrance: Entrance::Own(Acceptor::tcp(socket, host)), tls }
     }
 
     fn unix((socket, tls): (UnixListener, Option<Arc<TlsPort>>)) -> Self {

@@ -41,8 +41,8 @@ impl Drop for CoreRuntime {
 
 /// Registers listeners with the current runtime.
 pub(crate) fn register_listeners(listeners: Vec<Listener>) -> std::io::Result<Vec<Listener>> {
-    let register = |Listener { socket, tls, wanted }| {
-        Ok(Listener { socket: TcpListener::from_std(TcpListener::into_std(socket)?)?, tls, wanted })
+    let register = |Listener { socket, tls, host }| {
+        Ok(Listener { socket: TcpListener::from_std(TcpListener::into_std(socket)?)?, tls, host })
     };
     listeners.into_iter().map(register).collect()
 }

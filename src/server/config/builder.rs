@@ -117,9 +117,10 @@ impl Config {
     }
 
     /// Creates a new cluster with the keys of a [backup](crate::Client::backup). A member that has
-    /// data ignores this.
+    /// data ignores this. One that finds a running cluster joins it if it has a token or a secret, and fails otherwise.
     ///
-    /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()). With a new
+    /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()). With a secret, each
+    /// of them waits until all have started. With a new
     /// [`discovery`](Self::discovery) token, restore only one member, and start it first. The others join it.
     #[must_use]
     pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {

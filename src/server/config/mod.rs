@@ -56,8 +56,8 @@ use std::time::Duration;
 /// | topic | methods | fields |
 /// | --- | --- | --- |
 /// | identity and storage | [`new`](Self::new()) | `name`, `data_dir`, `wal_dir` |
-/// | client addresses | [`client_url`](Self::client_url()), [`without_client_port`](Self::without_client_port()) | `listen_client_urls`, `advertise_client_urls`, `client_listen_fallback`, `listen_metrics_urls` |
-/// | peer addresses | [`peer_url`](Self::peer_url()) | `listen_peer_urls`, `initial_advertise_peer_urls`, `peer_listen_fallback` |
+/// | client addresses | [`client_url`](Self::client_url()), [`without_client_port`](Self::without_client_port()) | `listen_client_urls`, `advertise_client_urls`, `listen_metrics_urls` |
+/// | peer addresses | [`peer_url`](Self::peer_url()) | `listen_peer_urls`, `initial_advertise_peer_urls` |
 /// | bootstrap | [`initial_cluster`](Self::initial_cluster()), [`discovery`](Self::discovery()), [`join`](Self::join()) | `initial_cluster`, `initial_cluster_state`, `initial_cluster_token`, `discovery`, `discovery_srv`, `discovery_srv_name`, `standby`, `peers` |
 /// | self-healing | [`keep_voters`](Self::keep_voters()) | `self_healing`, `cluster_active_size`, `cluster_max_members`, `cluster_vote_delay`, `cluster_remove_delay`, `cluster_sync_interval`, `zone`, `may_vote` |
 /// | peer security | [`cluster_secret`](Self::cluster_secret()) | `cluster_secret`, `peer_tls`, `peer_client_cert_auth`, `peer_allowed`, `peer_skip_client_san_verification`, `peer_auto_tls` |
@@ -89,12 +89,10 @@ pub struct Config {
     pub initial_advertise_peer_urls: Vec<HttpUrl>,
     /// With `-peer-addr auto`: where the address comes from, or why there is none.
     pub(crate) peer_address_source: Option<Result<String, String>>,
-    /// Whether to adapt `listen_client_urls` to this machine. If it does not have one of the
-    /// addresses, as with NAT, the member listens on all interfaces until it gets that address. A
-    /// loopback address that is in use is skipped, because several members may share a machine.
-    pub client_listen_fallback: bool,
-    /// The same for `listen_peer_urls`.
-    pub peer_listen_fallback: bool,
+    /// Whether `listen_client_urls` follow from `-addr`.
+    pub(crate) listens_on_addr: bool,
+    /// Whether `listen_peer_urls` follow from `-peer-addr`.
+    pub(crate) listens_on_peer_addr: bool,
     /// Certificates for `https://` URLs of clients.
     pub client_tls: TlsFiles,
     /// Whether clients need a certificate. If its common name is the name of a user, they need no
@@ -317,8 +315,8 @@ impl Default for Config {
             listen_peer_urls: vec![peer.clone()],
             initial_advertise_peer_urls: vec![peer],
             peer_address_source: None,
-            client_listen_fallback: false,
-            peer_listen_fallback: false,
+            listens_on_addr: false,
+            listens_on_peer_addr: false,
             client_tls: TlsFiles::default(),
             client_cert_auth: false,
             peer_tls: TlsFiles::default(),

@@ -110,7 +110,8 @@ impl Config {
                 self.name_of(Setting::TlsMinVersion)
             ));
         }
-        self.ports().iter().filter(|port| port.uses_tls()).try_for_each(Port::check)
+        self.ports().iter().filter(|port| port.uses_tls()).try_for_each(Port::check)?;
+        self.ports().iter().find_map(Port::unmet_restriction).map_or(Ok(()), Err)
     }
 }
 
@@ -202,6 +203,42 @@ impl Port<'_> {
         }
     }
 
+    /// Whether a caller can reach the port itself with TLS. A port for metrics does not count.
+    fn listens_with_tls(&self) -> bool {
+        let is_own = |url: &&HttpUrl| url.is_https() && !self.config.listen_metrics_urls.contains(url);
+        self.listen.iter().any(is_own) || self.tls_socket().is_some()
+    }
+
+    /// Describes a setting that should keep callers out, but cannot.
+    fn unmet_restriction(&self) -> Option<String> {
+        let Self { name, files, names: Names { listen, trusted_ca, auto_tls, .. }, .. } = self;
+        let has_lists = files.crl.is_some() || *self.allowed != AllowedNames::default();
+        if !self.listens_with_tls() {
+            // A member also applies its lists to the servers that it calls, for example behind proxies.
+            let restricts = self.cert_auth || (has_lists && !self.advertised.iter().any(HttpUrl::is_https));
+            let is_open = match self.role {
+                Role::Clients => !self.config.listen_client_urls.is_empty() || !self.sockets.is_empty(),
+                Role::Members => self.config.secret().is_none(),
+            };
+            return (restricts && is_open).then(|| {
+                format!(
+                    "the {name} port cannot check certificates without TLS, and would serve everybody: use an https:// \
+                     URL in {listen}, or remove the settings that restrict its callers"
+                )
+            });
+        }
+        match self.verified() {
+            Verified::Nobody if self.restricts_callers() => Some(format!(
+                "{auto_tls} authenticates nobody, so the settings that restrict callers of the {name} port cannot work: \
+                 create certificates with `quorate cert`, or remove these settings"
+            )),
+            Verified::Servers if has_lists => Some(format!(
+                "the {name} port asks for no certificates, so revocation lists and allowed names cannot work: set {trusted_ca}"
+            )),
+            _ => None,
+        }
+    }
+
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> + use<> {
         let Names { cert, auto_tls, .. } = self.names;
         let unused = (self.auto_tls && !self.is_self_signed())
@@ -212,9 +249,7 @@ impl Port<'_> {
     /// Describes why the port is less protected than its settings suggest.
     fn weakness(&self) -> Option<String> {
         let Self { name, files, names: Names { listen, trusted_ca, auto_tls, .. }, .. } = self;
-        let is_metrics = |url: &HttpUrl| self.config.listen_metrics_urls.contains(url);
-        let https_listener = self.listen.iter().copied().find(|url| url.is_https());
-        if https_listener.is_none_or(is_metrics) && self.tls_socket().is_none() {
+        if !self.listens_with_tls() {
             let expects_tls =
                 files.cert.is_some() || files.key.is_some() || self.auto_tls || self.restricts_callers();
             return expects_tls.then(|| {
@@ -240,15 +275,11 @@ impl Port<'_> {
         let problem = match (self.verified(), self.role) {
             (Verified::Nobody, _) => {
                 return Some(format!(
-                    "{auto_tls} encrypts, but authenticates nobody, and ignores the other TLS files of the peer port: \
-                     create certificates with `quorate cert`"
+                    "{auto_tls} encrypts, but authenticates nobody: create certificates with `quorate cert`"
                 ));
             }
             (Verified::Everybody, _) if files.trusted_ca.is_none() => {
                 "accepts certificates of all CAs of the system"
-            }
-            (Verified::Servers, _) if self.restricts_callers() => {
-                "asks for no certificates, so revocation lists and allowed names have no effect on callers"
             }
             (Verified::Servers, Role::Members) => "accepts callers without a certificate",
             _ => return None,

@@ -3,12 +3,13 @@
 //! If the lookup fails for only one of the two names, the member warns, and starts if the other name lists it.
 //! A host with records under both names gets the scheme of the peer URLs, or https if they have both.
 
+use crate::net::resolver;
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
 use crate::text::setting::{Audience, Setting};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use tokio::net::lookup_host;
+use std::time::Duration;
 
 /// The members in the DNS.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,7 +101,11 @@ async fn find_own(
 }
 
 async fn addresses(url: &HttpUrl) -> BTreeSet<SocketAddr> {
-    lookup_host(url.listen_address()).await.map(Iterator::collect).unwrap_or_default()
+    resolver::resolve(url.listen_host(), url.port(), Duration::MAX)
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .collect()
 }
 
 #[cfg(test)]

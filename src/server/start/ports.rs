@@ -1,6 +1,6 @@
 //! Opens all ports of a member.
 
-use super::listen::{KeptPorts, listen, listen_on_bridges, listen_on_sockets};
+use super::listen::{Chosen, KeptPorts, addresses_of, listen, listen_on_bridges, listen_on_sockets};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
@@ -32,15 +32,14 @@ impl Ports {
         let (urls, client_tls) = (config.client_sockets(), tls.clients.as_ref());
         let like_etcd = config.is_etcd3;
         let mut clients =
-            listen(&urls, config.client_listen_fallback, like_etcd, client_tls, "clients", kept).await?;
-        let client_sockets =
-            listen_on_sockets(&config.listen_client_sockets, client_tls, !urls.is_empty(), kept).await?;
+            listen(&urls, Chosen::for_clients(config), like_etcd, client_tls, "clients", kept).await?;
+        let client_sockets = listen_on_sockets(&config.listen_client_sockets, client_tls, kept).await?;
         let bound = addresses_of(&clients).into_iter().zip(&urls);
         let optional_tls_addresses =
             bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
 
-        let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
-        let mut peers = listen(urls, fallback, like_etcd, tls.members.as_ref(), "peers", kept).await?;
+        let (urls, chosen) = (&config.listen_peer_urls, Chosen::for_peers(config));
+        let mut peers = listen(urls, chosen, like_etcd, tls.members.as_ref(), "peers", kept).await?;
         for listener in peers.iter_mut().filter(|listener| listener.tls.is_none()) {
             listener.tls.clone_from(&tls.secret);
         }
@@ -50,13 +49,10 @@ impl Ports {
             clients.extend(listen_on_bridges(&config.container_bridges, first, client_tls, kept).await?);
         }
         let metrics =
-            listen(&config.listen_metrics_urls, false, like_etcd, client_tls, "metrics", kept).await?;
+            listen(&config.listen_metrics_urls, Chosen::Directly, like_etcd, client_tls, "metrics", kept)
+                .await?;
         let metrics_addresses = addresses_of(&metrics);
         clients.extend(metrics);
         Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })
     }
-}
-
-pub(in crate::server) fn addresses_of(listeners: &[Listener]) -> Vec<SocketAddr> {
-    listeners.iter().filter_map(|listener| listener.socket.local_addr().ok()).collect()
 }

@@ -4,8 +4,8 @@
 //! recovery in etcd's v2 manual. It takes over a whole data directory of etcd 3 (`takeover`). In all other
 //! cases it stops, and names the commands that restore.
 
-use crate::server::config::{Config, HttpUrl};
-use crate::storage::{self, BACKUP_NAME, StorageError};
+use crate::server::config::{Bootstrap, Config, HttpUrl};
+use crate::storage::{self, BACKUP_NAME, Owner, StorageError};
 use crate::text::quoted;
 use crate::text::setting::{Audience, Setting};
 use crate::transfer::{Saved, recognize};
@@ -93,10 +93,31 @@ pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
     if joins || backup_to_restore(config).is_some() {
         return Ok(());
     }
+    if let Some(old) = directory_of_old_name(config) {
+        let (setting, new) = (config.name_of(Setting::DataDir), quoted(&data_dir));
+        let reason = format!(
+            "the default directory follows from the name, but {0} has the data of a member with this address. To \
+             keep its keys, set {setting} {0}. To start without them, set {setting} {new}",
+            quoted(&old)
+        );
+        return Err(StorageError::unusable(&data_dir, reason));
+    }
     let Some((file, kind)) = newest_saved(&data_dir) else { return Ok(()) };
     let problem =
         "it is a backup or a snapshot, which a new cluster would lack; move it away if you want no keys";
     Err(file_refusal(config, &file, kind, problem, &data_dir))
+}
+
+/// Finds the default directory that this member had before it got another name, if it would now start alone and empty.
+fn directory_of_old_name(config: &Config) -> Option<PathBuf> {
+    if config.data_dir.is_some() || !matches!(config.bootstrap(), Ok(Bootstrap::Single { .. })) {
+        return None;
+    }
+    let mut siblings = std::fs::read_dir(".").ok()?.flatten().map(|entry| PathBuf::from(entry.file_name()));
+    siblings.find(|dir| {
+        dir.extension().is_some_and(|extension| extension == "etcd")
+            && Owner::of(dir).ok().flatten().is_some_and(|owner| owner.peer_urls == config.own_peer_urls())
+    })
 }
 
 /// The error for a member that has never stored a key, but was told to recover beside a backup.

@@ -12,7 +12,6 @@ use std::time::Duration;
 fn addresses(config: &Config) {
     let _: [&Vec<HttpUrl>; 3] =
         [&config.listen_client_urls, &config.listen_metrics_urls, &config.initial_advertise_peer_urls];
-    let _: [bool; 2] = [config.client_listen_fallback, config.peer_listen_fallback];
     let _: [&Option<String>; 2] = [&config.discovery_srv, &config.discovery_srv_name];
     let _: (&ClusterState, &String) = (&config.initial_cluster_state, &config.initial_cluster_token);
 }

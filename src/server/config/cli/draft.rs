@@ -27,7 +27,7 @@ pub(super) struct Draft {
     /// `-listen-client-http-urls`
     pub(super) http_urls: Vec<HttpUrl>,
     /// `-auto-compaction-retention`
-    pub(super) retention: Option<String>,
+    pub(super) retention: Option<AutoCompaction>,
     /// `-auto-compaction-mode revision`
     pub(super) retains_revisions: bool,
     /// The error for a way to find the cluster that Quorate lacks.
@@ -62,8 +62,8 @@ struct FlagNames {
 struct Addresses {
     listen: Vec<HttpUrl>,
     advertise: Vec<HttpUrl>,
-    /// See [`Config::client_listen_fallback`].
-    fallback: bool,
+    /// Whether `listen` follows from `-addr` or `-peer-addr`.
+    is_derived: bool,
 }
 
 const CLIENT: FlagNames = FlagNames {
@@ -100,21 +100,6 @@ impl Draft {
             return Err(format!("{NO_SOCKETS}, so use an http:// or https:// URL"));
         }
         Ok(urls)
-    }
-
-    /// Reads `-listen-peer-urls`. Beside other URLs, an invalid Unix socket only causes a warning, because
-    /// released versions ignore it.
-    pub(super) fn peer_listen_urls(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
-        let is_unusable = |url: &&str| url.starts_with("unix") && HttpUrl::parse_peer(url).is_err();
-        let (unusable, others): (Vec<&str>, Vec<&str>) =
-            text.split(',').map(str::trim).partition(is_unusable);
-        if others.is_empty() {
-            return peer_urls(text);
-        }
-        let warning =
-            |url| format!("{url} has no effect: write a Unix socket for members as unix://NAME:NUMBER");
-        self.warnings.extend(unusable.into_iter().map(warning));
-        peer_urls(&others.join(","))
     }
 
     /// Reads `URL[,URL...]` for clients. Returns the URLs with `unix:` or `unixs:` separately.
@@ -191,30 +176,15 @@ impl Draft {
             self.client.use_https(if is_etcd3 { &mut [] } else { &mut config.listen_client_urls });
         }
         let peer = self.peer.resolve(&PEER, &config.listen_peer_urls, "127.0.0.1", &mut self.warnings);
-        config.peer_listen_fallback = peer.fallback;
+        config.listens_on_peer_addr = peer.is_derived;
         (config.listen_peer_urls, config.initial_advertise_peer_urls) = (peer.listen, peer.advertise);
         // Other machines can reach the advertised peer address, so clients probably can too.
         let host = config.initial_advertise_peer_urls.iter().find(|url| !url.is_socket());
         let host = host.map_or("127.0.0.1", HttpUrl::host);
         let client = self.client.resolve(&CLIENT, &config.listen_client_urls, host, &mut self.warnings);
-        config.client_listen_fallback = client.fallback;
+        config.listens_on_addr = client.is_derived;
         (config.listen_client_urls, config.advertise_client_urls) = (client.listen, client.advertise);
         config.listen_client_urls.append(&mut self.http_urls);
-        // Released versions ignore such a URL, so they start without a certificate.
-        if config.client_tls.cert.is_none() && !config.auto_tls && !config.listen_client_urls.is_empty() {
-            let unusable = config.listen_client_sockets.extract_if(.., |url| url.starts_with("unixs:"));
-            self.warnings
-                .extend(unusable.map(|url| format!("{url} has no effect: set -cert-file and -key-file")));
-        }
-        if config.peer_tls.cert.is_none()
-            && !config.peer_auto_tls
-            && config.listen_peer_urls.iter().any(|url| !url.is_socket())
-        {
-            let unusable = config.listen_peer_urls.extract_if(.., |url| url.is_socket() && url.is_https());
-            self.warnings.extend(
-                unusable.map(|url| format!("{url} has no effect: set -peer-cert-file and -peer-key-file")),
-            );
-        }
         if config.advertise_client_sockets.is_empty() {
             config.advertise_client_sockets.clone_from(&config.listen_client_sockets);
         }
@@ -222,13 +192,20 @@ impl Draft {
             prefer_ipv4(&mut config.listen_client_urls);
             prefer_ipv4(&mut config.listen_peer_urls);
         }
-        config.retention = self.retention.and_then(|text| {
-            let read = retention(&text, self.retains_revisions);
-            read.map_err(|error| {
-                self.warnings.push(format!("-auto-compaction-retention is ignored: {error}"));
-            })
-            .ok()?
-        });
+        config.retention = match (self.retention, self.retains_revisions) {
+            (Some(AutoCompaction::Number(count)), true) => (count > 0).then_some(Retention::Revisions(count)),
+            (Some(AutoCompaction::Time(_)), true) => {
+                self.warnings
+                    .push("-auto-compaction-retention is ignored: use a number of revisions".to_owned());
+                None
+            }
+            (Some(AutoCompaction::Number(hours)), false) => {
+                Some(Retention::Time(Duration::from_secs(3600) * hours))
+            }
+            (Some(AutoCompaction::Time(time)), false) => Some(Retention::Time(time)),
+            (None, _) => None,
+        };
+        config.retention.take_if(|retention| *retention == Retention::Time(Duration::ZERO));
         match (self.name, config.discovery.is_some()) {
             (Some(name), _) => config.name = name,
             (None, true) => config.name = default_name(&config.initial_advertise_peer_urls),
@@ -270,7 +247,7 @@ impl AddressFlags {
         let port = self.addr.as_ref().map_or(default_port, HttpUrl::port);
         let bind = self.bind_addr.map(|bind| if bind.port() == 0 { bind.with_port(port) } else { bind });
         let listen_urls = self.listen.or_else(|| bind.map(|url| vec![url]));
-        let fallback = listen_urls.is_none() && self.addr.is_some();
+        let is_derived = listen_urls.is_none() && self.addr.is_some();
         let listen = match (&listen_urls, &self.addr) {
             (Some(urls), _) => urls.clone(),
             (None, Some(addr)) => listen_for(addr, names.serves_loopback),
@@ -289,24 +266,15 @@ impl AddressFlags {
                 names.advertise, names.addr
             ));
         }
-        Addresses { listen, advertise, fallback }
+        Addresses { listen, advertise, is_derived }
     }
 }
 
 /// Returns where to listen if only `addr` is set: on this address, and for clients on 127.0.0.1,
 /// because tools on the same machine connect there.
-///
-/// For a host name, this is all interfaces: the addresses of a name can change, and Debian maps the
-/// name of the machine to 127.0.1.1.
 fn listen_for(addr: &HttpUrl, serves_loopback: bool) -> Vec<HttpUrl> {
-    match addr.ip() {
-        _ if addr.is_loopback() => vec![addr.clone()],
-        None => vec![addr.with_host("0.0.0.0")],
-        Some(ip) if serves_loopback && !ip.is_unspecified() => {
-            vec![addr.clone(), addr.with_host("127.0.0.1")]
-        }
-        Some(_) => vec![addr.clone()],
-    }
+    let needs_loopback = serves_loopback && !addr.is_loopback() && !addr.is_unspecified();
+    std::iter::once(addr.clone()).chain(needs_loopback.then(|| addr.with_host("127.0.0.1"))).collect()
 }
 
 /// Replaces `localhost` with 127.0.0.1, where etcd listens and `etcdctl` connects. The system may
@@ -321,14 +289,20 @@ fn prefer_ipv4(listen: &mut Vec<HttpUrl>) {
     listen.retain(|url| seen.insert(url.clone()));
 }
 
-/// Reads `-auto-compaction-retention`: a number of revisions or hours, or a duration. 0 asks for nothing.
-fn retention(text: &str, in_revisions: bool) -> Result<Option<Retention>, &'static str> {
-    let time = |time: Duration| (!time.is_zero()).then_some(Retention::Time(time));
-    match text.parse::<u32>() {
-        Ok(count) if in_revisions => Ok((count > 0).then_some(Retention::Revisions(count))),
-        Ok(hours) => Ok(time(Duration::from_secs(3600) * hours)),
-        Err(_) if in_revisions => Err("use a number of revisions"),
-        Err(_) => user_input::duration(text).map(time),
+/// The value of `-auto-compaction-retention`. 0 asks for nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum AutoCompaction {
+    /// Of revisions or hours, depending on `-auto-compaction-mode`.
+    Number(u32),
+    Time(Duration),
+}
+
+impl AutoCompaction {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        match text.parse::<u64>() {
+            Ok(number) => Ok(Self::Number(number.try_into().unwrap_or(u32::MAX))),
+            Err(_) => Ok(Self::Time(user_input::duration(text)?)),
+        }
     }
 }
 

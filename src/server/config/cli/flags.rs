@@ -160,6 +160,7 @@ impl Inputs<'_> {
                 draft.config.cluster_secret =
                     Some(text.map_err(|error| secret::unreadable(setting, &error))?);
             }
+            None if file.has_empty_secret => return Err(secret::EMPTY.to_owned()),
             None => secret::check_missing(&settings, &self.env, &mut draft.warnings)?,
         }
         let config;

@@ -1,10 +1,11 @@
 //! Finds the peer address of this machine for `-peer-addr auto`, so that all machines can have the same settings.
 
+use crate::discovery;
 use crate::member::notes;
 use crate::net::tcp::has_address;
 use crate::server::config::{Config, HttpUrl, InitialMember};
 use reqwest::Url;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The address of this machine, and how it was found.
 #[derive(Debug)]
@@ -27,7 +28,11 @@ pub(super) fn find(config: &Config, name: Option<&str>, default: &HttpUrl) -> Re
     }
     let service =
         config.discovery.iter().chain(&config.discovery_v3.endpoints).find_map(|url| host_and_port(url));
-    let (host, port) = service.ok_or("it needs -discovery, -discovery-endpoints or -initial-cluster")?;
+    // An invalid URL explains why its host is missing or unknown.
+    let invalid = config.discovery.as_deref().and_then(|url| discovery::parse_url(url).err());
+    let explain = |reason: String| invalid.as_ref().map_or(reason, |error| error.message(config.audience));
+    let needs_service = "it needs -discovery, -discovery-endpoints or -initial-cluster";
+    let (host, port) = service.ok_or_else(|| explain(needs_service.to_owned()))?;
     match route_to(&host, port) {
         Ok(ip) => {
             let url = default.with_host(&ip.to_string());
@@ -37,7 +42,7 @@ pub(super) fn find(config: &Config, name: Option<&str>, default: &HttpUrl) -> Re
         Err(error) => {
             let last = notes::last_peer_urls(&config.data_dir()).unwrap_or_default();
             let url = last.iter().filter_map(|url| url.parse().ok()).find(is_of_this_machine);
-            let url = url.ok_or_else(|| format!("there is no route to {host}: {error}"))?;
+            let url = url.ok_or_else(|| explain(format!("there is no route to {host}: {error}")))?;
             Ok(OwnAddress {
                 url,
                 source: format!("the last start, because {host} is not reachable"),
@@ -65,7 +70,7 @@ fn own_entry<'a>(
 }
 
 fn is_of_this_machine(url: &HttpUrl) -> bool {
-    url.listen_address().to_socket_addrs().into_iter().flatten().any(|address| has_address(address.ip()))
+    url.addresses().into_iter().flatten().any(|address| has_address(address.ip()))
 }
 
 /// An endpoint of v3 discovery may lack its scheme.
@@ -76,7 +81,7 @@ fn host_and_port(url: &str) -> Option<(String, u16)> {
 
 /// The source address of packets to a host. IPv4 comes first, so that all machines choose the same family.
 fn route_to(host: &str, port: u16) -> std::io::Result<IpAddr> {
-    let mut targets: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    let mut targets = crate::net::resolver::look_up(host, port)?;
     targets.sort_by_key(SocketAddr::is_ipv6);
     let source_for = |target: SocketAddr| {
         let any: IpAddr =

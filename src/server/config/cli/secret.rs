@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(super) const FLAG: &str = "cluster-secret-file";
 const VARIABLE: &str = "ETCD_CLUSTER_SECRET_FILE";
 
-pub(super) const EMPTY: &str = "-cluster-secret-file is empty, so this member has no cluster secret: name the file, or remove the setting";
+pub(super) const EMPTY: &str = "-cluster-secret-file is empty, so this member would have no cluster secret: name the file, or remove the setting";
 
 /// Returns whether a name that is not known can only mean the file of the secret. `name` has no prefix.
 pub(super) fn is_meant(name: &str) -> bool {
@@ -30,14 +30,14 @@ pub(super) fn unknown(name: &str, right: &str) -> String {
 /// Looks for a slip, if the `settings` name no file.
 ///
 /// # Errors
-/// A variable was certainly meant to give this member a secret.
+/// The setting is empty, or a variable was certainly meant to give this member a secret.
 pub(super) fn check_missing(
     settings: &[Setting],
     env: &BTreeMap<String, String>,
     warnings: &mut Vec<String>,
 ) -> Result<(), String> {
     if settings.iter().any(|setting| setting.flag.name == FLAG) || env.contains_key(VARIABLE) {
-        warnings.push(EMPTY.to_owned());
+        return Err(EMPTY.to_owned());
     }
     for (name, _) in env.iter().filter(|(_, value)| !value.trim().is_empty()) {
         let upper = name.to_ascii_uppercase();
@@ -73,9 +73,9 @@ mod tests {
     fn each_slip_is_named_without_the_secret() {
         for (args, variable, expected) in [
             ("", "ETCD_CLUSTER_SECRET_FILE=path", "started:"),
-            ("", "ETCD_CLUSTER_SECRET_FILE=", "started: -cluster-secret-file is empty"),
-            ("-cluster-secret-file=", "", "started: -cluster-secret-file is empty"),
-            ("-config-file empty", "", "started: -cluster-secret-file is empty"),
+            ("", "ETCD_CLUSTER_SECRET_FILE=", "refused: -cluster-secret-file is empty"),
+            ("-cluster-secret-file=", "", "refused: -cluster-secret-file is empty"),
+            ("-config-file empty", "", "refused: -cluster-secret-file is empty"),
             ("", "ETCD_CLUSTER_SECRET=X", "refused: ETCD_CLUSTER_SECRET is no setting"),
             ("", "ETCD_CLUSTER_SECRETS_FILE=X", "refused: ETCD_CLUSTER_SECRETS_FILE is no setting"),
             ("", "QUORATE_CLUSTER_SECRET_FILE=X", "refused: QUORATE_CLUSTER_SECRET_FILE is no setting"),

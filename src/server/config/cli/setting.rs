@@ -1,7 +1,8 @@
 //! A setting of the command line, the environment or a configuration file.
 
-use super::draft::{Draft, number};
+use super::draft::Draft;
 use super::table::{Effect, Flag};
+use crate::text::comment::refuse_comment;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -40,14 +41,14 @@ impl Setting {
     pub(super) fn apply(&self, draft: &mut Draft) -> Result<(), String> {
         let (flag, value) = (self.flag, self.value.as_str());
         let invalid = |reason: String| format!("invalid value {value:?} for {}: {reason}", self.described());
-        if flag.is_number()
-            && is_ambiguous(value)
-            && let Ok(read) = number::<u64>(value)
-        {
-            draft.warnings.push(format!(
-                "{} is {value}, which is read as {read}: write it without a leading 0 or a point",
-                self.described()
-            ));
+        let is_used = matches!(flag.effect, Effect::Text(_));
+        if is_used && flag.is_number() && is_ambiguous(value) {
+            return Err(invalid("it is ambiguous, so write it without a leading 0 or a point".to_owned()));
+        }
+        // The error does not show the value, which may have a token.
+        if is_used && matches!(self.source, Source::Variable(_)) && flag.name != "discovery-password" {
+            refuse_comment(value)
+                .map_err(|reason| format!("invalid value for {}: {reason}", self.described()))?;
         }
         match flag.effect {
             Effect::Text(_) if value.contains(char::REPLACEMENT_CHARACTER) => {

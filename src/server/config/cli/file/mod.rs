@@ -41,6 +41,8 @@ pub(super) struct Content {
     /// The message about settings outside of their section. Without them, a new member could form a
     /// cluster of its own.
     pub(super) misplaced: Option<String>,
+    /// Whether the file names the setting for the cluster secret, without a value.
+    pub(super) has_empty_secret: bool,
 }
 
 /// Reads the text of a file. `address` returns the value of a variable such as `COREOS_PRIVATE_IPV4`.
@@ -171,7 +173,7 @@ impl Reader<'_> {
         let value = as_argument(flag, self.value(node)?);
         if value.is_empty() {
             if flag.name == secret::FLAG {
-                self.content.warnings.push(secret::EMPTY.to_owned());
+                self.content.has_empty_secret = true;
             }
             return Ok(());
         }

@@ -3,6 +3,7 @@
 
 use super::flag::{Flag, Group::Clients, switch, text, valued};
 use crate::server::config::cli::draft::{Draft, list, number};
+use crate::text::user_input::duration;
 use ipnet::IpNet;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "strict-reads",
         |c| c.strict_reads,
         "quorate",
-        "If there is no leader, reads without quorum=true fail instead of returning stale data",
+        "If there is no leader, v2 reads fail unless they have quorum=false. If false, they return possibly outdated data",
         |d, on| {
             d.config.strict_reads = on;
             Ok(())
@@ -165,7 +166,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             match v.split_once(',').unwrap_or((v, "")) {
                 ("jwt", options) => d.config.jwt_options = Some(options.to_owned()),
                 ("simple", _) => {}
-                _ => d.warnings.push("-auth-token is ignored: use simple or jwt".to_owned()),
+                _ => return Err("it must be simple or jwt".to_owned()),
             }
             Ok(())
         },
@@ -178,7 +179,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "How long a v3 auth token is valid after its last use",
         |d, v| {
-            if let Some(seconds) = positive(d, "auth-token-ttl", v) {
+            if let Some(seconds) = positive(v)? {
                 d.config.auth_token_ttl = Duration::from_secs(seconds.into());
             }
             Ok(())
@@ -192,7 +193,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "Maximum number of concurrent streams per HTTP/2 connection. 0 means 4096 per GiB of memory, at least 10000",
         |d, v| {
-            d.config.max_streams = positive(d, "max-concurrent-streams", v).unwrap_or(d.config.max_streams);
+            d.config.max_streams = positive(v)?.unwrap_or(d.config.max_streams);
             Ok(())
         },
     ),
@@ -204,7 +205,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "Maximum number of operations in a branch of a v3 transaction",
         |d, v| {
-            if let Some(count) = positive(d, "max-txn-ops", v) {
+            if let Some(count) = positive(v)? {
                 d.config.max_txn_ops = count as usize;
             }
             Ok(())
@@ -227,8 +228,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "Interval between pings to HTTP/2 clients; 0 disables pings",
         |d, v| {
-            let interval = duration(d, "grpc-keepalive-interval", v);
-            d.config.grpc_keepalive_interval = interval.unwrap_or(d.config.grpc_keepalive_interval);
+            d.config.grpc_keepalive_interval = duration(v)?;
             Ok(())
         },
     ),
@@ -240,8 +240,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "Close a connection that is silent for this long after a ping; 0 disables pings",
         |d, v| {
-            let timeout = duration(d, "grpc-keepalive-timeout", v);
-            d.config.grpc_keepalive_timeout = timeout.unwrap_or(d.config.grpc_keepalive_timeout);
+            d.config.grpc_keepalive_timeout = duration(v)?;
             Ok(())
         },
     ),
@@ -256,36 +255,24 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     ),
 ];
 
-#[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
 pub(super) fn slow_request(draft: &mut Draft, text: &str) -> Result<(), String> {
-    draft.config.slow_request = positive_duration(draft, "warning-unary-request-duration", text);
+    draft.config.slow_request = positive_duration(text)?;
     Ok(())
 }
 
-/// As with [`positive`], 0 means the default.
-#[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
 pub(super) fn progress_interval(draft: &mut Draft, text: &str) -> Result<(), String> {
-    if let Some(interval) = positive_duration(draft, "watch-progress-notify-interval", text) {
+    if let Some(interval) = positive_duration(text)? {
         draft.config.watch_progress_interval = interval;
     }
     Ok(())
 }
 
-/// Like [`duration`], but 0 means the default.
-pub(super) fn positive_duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
-    duration(draft, flag, text).filter(|time| !time.is_zero())
+/// Parses a duration, of which 0 means the default.
+pub(super) fn positive_duration(text: &str) -> Result<Option<Duration>, String> {
+    Ok(Some(duration(text)?).filter(|time| !time.is_zero()))
 }
 
-/// Parses a duration. Released versions accept any value for these flags, so an invalid one is no error.
-fn duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
-    crate::text::user_input::duration(text)
-        .inspect_err(|cause| draft.warnings.push(format!("-{flag} is ignored: {cause}")))
-        .ok()
-}
-
-/// Parses a number, of which 0 means the default. Released versions accept any value for these flags,
-/// so an invalid one is no error.
-pub(super) fn positive(draft: &mut Draft, flag: &str, text: &str) -> Option<u32> {
-    let parsed = number(text).map_err(|error| draft.warnings.push(format!("-{flag} is ignored: {error}")));
-    parsed.ok().filter(|number| *number > 0)
+/// Parses a number, of which 0 means the default. etcd accepts 64 bits, which users set for "no limit".
+pub(super) fn positive(text: &str) -> Result<Option<u32>, String> {
+    Ok(Some(number::<u64>(text)?.try_into().unwrap_or(u32::MAX)).filter(|number| *number > 0))
 }

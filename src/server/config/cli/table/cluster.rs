@@ -216,7 +216,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
          discovery service, or from its entry in -initial-cluster",
         |d, v| {
             d.finds_peer_address = v == "auto";
-            d.peer.addr = if d.finds_peer_address { None } else { Some(address(v)?) };
+            d.peer.addr = if d.finds_peer_address {
+                None
+            } else {
+                Some(address(v).map_err(|error| error + ", and is not auto")?)
+            };
             Ok(())
         },
     ),

@@ -12,7 +12,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "3.6",
         "Timeout for connecting to one of -discovery-endpoints. The default is 2s",
         Effect::Text(|d, v| {
-            if let Some(time) = positive_duration(d, "discovery-dial-timeout", v) {
+            if let Some(time) = positive_duration(v)? {
                 d.config.discovery_v3.dial_timeout = time;
             }
             Ok(())
@@ -24,7 +24,7 @@ pub(super) static DISCOVERY_FLAGS: &[Flag] = &[
         "3.6",
         "Timeout for each request to -discovery-endpoints. The default is 5s",
         Effect::Text(|d, v| {
-            if let Some(time) = positive_duration(d, "discovery-request-timeout", v) {
+            if let Some(time) = positive_duration(v)? {
                 d.config.discovery_v3.request_timeout = time;
             }
             Ok(())

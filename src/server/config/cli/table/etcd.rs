@@ -2,7 +2,7 @@
 
 use super::clients::{progress_interval, slow_request};
 use super::flag::{DefaultValue, Effect, Flag, Group, also};
-use crate::server::config::cli::draft::list;
+use crate::server::config::cli::draft::{AutoCompaction, list};
 
 const fn hidden(name: &'static str, value: &'static str, since: &'static str, effect: Effect) -> Flag {
     Flag {
@@ -130,7 +130,7 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "3.4",
         "The member warns if -v3-history-bytes keeps less history than this. It does not drop older revisions earlier",
         Effect::Text(|d, v| {
-            d.retention = Some(v.to_owned());
+            d.retention = Some(AutoCompaction::parse(v)?);
             Ok(())
         }),
     ),
@@ -141,7 +141,7 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "With revision, -auto-compaction-retention is a number of revisions",
         Effect::Text(|d, v| {
             d.retains_revisions = v == "revision";
-            Ok(())
+            must(d.retains_revisions || v == "periodic", "it must be periodic or revision")
         }),
     ),
     ignored("bcrypt-cost", "N", "3.4", "quorate hashes passwords with argon2id"),

@@ -4,7 +4,7 @@ use super::clients::positive;
 use super::flag::Group::Healing;
 use super::flag::{DefaultValue, Flag, switch, text, valued};
 use crate::server::config::HttpUrl;
-use crate::server::config::cli::draft::{Draft, address, list, number};
+use crate::server::config::cli::draft::{address, list, number};
 use crate::text::user_input;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "0.4",
         "Target number of voters",
         |d, v| {
-            d.config.cluster_active_size = positive(d, "cluster-active-size", v);
+            d.config.cluster_active_size = positive(v)?;
             Ok(())
         },
     ),
@@ -71,9 +71,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "0.4",
         "How long a standby may be unreachable before it is removed, in seconds",
         |d, v| {
-            if let Some(time) = seconds_or_warn(d, "cluster-remove-delay", v) {
-                d.config.cluster_remove_delay = time;
-            }
+            d.config.cluster_remove_delay = seconds(v)?;
             Ok(())
         },
     ),
@@ -85,9 +83,7 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
         "0.4",
         "How often a forwarder tries to become a member, in seconds",
         |d, v| {
-            if let Some(time) = seconds_or_warn(d, "cluster-sync-interval", v) {
-                d.config.cluster_sync_interval = time;
-            }
+            d.config.cluster_sync_interval = seconds(v)?;
             Ok(())
         },
     ),
@@ -128,11 +124,8 @@ pub(super) static HEALING_FLAGS: &[Flag] = &[
                 "-peers is not supported without a discovery token: use -initial-cluster or -discovery";
             d.unsupported_discovery = Some(advice.to_owned());
             for peer in list(v) {
-                match peer.parse::<HttpUrl>().or_else(|_| address(&peer)) {
-                    Ok(url) => d.config.peers.push(url),
-                    // Released versions accept any value.
-                    Err(error) => d.warnings.push(format!("{peer:?} in -peers is ignored: {error}")),
-                }
+                let url = peer.parse::<HttpUrl>().or_else(|_| address(&peer));
+                d.config.peers.push(url.map_err(|error| format!("{peer:?}: {error}"))?);
             }
             Ok(())
         },
@@ -147,9 +140,4 @@ fn seconds(text: &str) -> Result<Duration, String> {
     };
     time.filter(|time| !time.is_zero())
         .ok_or_else(|| "it must be a positive number of seconds, or a time such as 10min".to_owned())
-}
-
-/// Released versions accept any value for the flags of etcd 0.4, so an invalid one is no error.
-fn seconds_or_warn(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
-    seconds(text).map_err(|cause| draft.warnings.push(format!("-{flag} is ignored: {cause}"))).ok()
 }

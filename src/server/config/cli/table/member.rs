@@ -2,7 +2,7 @@
 
 use super::flag::{Flag, Group::Member, switch, text, valued};
 use crate::logging::parse_level;
-use crate::server::config::cli::draft::{list, path};
+use crate::server::config::cli::draft::{list, path, peer_urls};
 
 pub(super) static MEMBER_FLAGS: &[Flag] = &[
     // The parser reads the file.
@@ -77,7 +77,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "2.0",
         "Where to listen for other members. unix://NAME:NUMBER is a Unix socket in the working directory",
         |d, v| {
-            d.peer.listen = Some(d.peer_listen_urls(v)?);
+            d.peer.listen = Some(peer_urls(v)?);
             Ok(())
         },
     ),

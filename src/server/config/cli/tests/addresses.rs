@@ -30,7 +30,7 @@ fn address_flags_of_etcd_0_4_and_2_set_the_urls() {
             [
                 "http://[fd00::1]:4001,http://127.0.0.1:4001",
                 "http://[fd00::1]:4001",
-                "http://0.0.0.0:7001",
+                "http://n1:7001",
                 "http://n1:7001",
             ],
         ),
@@ -81,7 +81,7 @@ fn address_flags_of_etcd_0_4_and_2_set_the_urls() {
 fn only_addresses_that_no_flag_names_are_adapted_to_the_machine() {
     let adapted = |args| {
         let config = config(args);
-        (config.client_listen_fallback, config.peer_listen_fallback)
+        (config.listens_on_addr, config.listens_on_peer_addr)
     };
     assert_eq!(adapted("-addr 10.0.0.1:4001 -peer-addr 10.0.0.1:7001"), (true, true));
     assert_eq!(adapted("-addr 10.0.0.1:4001 -bind-addr 10.0.0.1"), (false, false));

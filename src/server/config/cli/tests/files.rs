@@ -184,12 +184,19 @@ fn untidy_files_give_the_result_of_a_clean_one() {
         ("---\r\nName: a\r\nunknown:\r\n---\r\n", "-name a", ""),
         ("peer-transport-security:\n  peer-client-cert-auth: false\n", "", "did you mean client-cert-auth?"),
         ("peer-transport-security:\n  allowed-cn:\n  allowed-hostname: []\n", "", ""),
-        ("peer-transport-security: {allowed-cn: [a, b]}", "-peer-cert-allowed-cn a,b", "do not protect"),
-        ("client-transport-security: {allowed-cn: [a]}", "-client-cert-allowed-cn a", "do not protect"),
+        (
+            "peer-transport-security: {allowed-cn: [a, b], cert-file: c, key-file: k, trusted-ca-file: t}",
+            "-peer-cert-allowed-cn a,b -peer-cert-file c -peer-key-file k -peer-trusted-ca-file t",
+            "",
+        ),
+        (
+            "client-transport-security: {allowed-cn: [a], cert-file: c, key-file: k, trusted-ca-file: t}",
+            "-client-cert-allowed-cn a -cert-file c -key-file k -trusted-ca-file t",
+            "",
+        ),
         ("name: &n a\ndata-dir: *n\n", "-name a -data-dir a", ""),
         ("x: &x {name: a, debug: Yes}\n<<: [*x]\nname: b\n", "-name b -debug", "unknown setting \"x\""),
         ("quota-backend-bytes: 8.589934592e+09\n", "-quota-backend-bytes 8589934592", ""),
-        ("snapshot-count: 10.000\n", "-snapshot-count 10", "which is read as 10"),
         ("coreos:\n  etcd:\n    verbose: true\n", "", "use -log-level"),
         ("coreos: {etcd: {name: a}}\nkeys: &k [b]\nusers: [{name: c, keys: *k}]\n", "-name a", ""),
     ] {

@@ -286,7 +286,7 @@ fn certificates_and_urls_belong_together() {
     assert_eq!(texts(&https.advertise_client_urls), ["https://10.0.0.1:4001"]);
     assert_eq!(texts(&https.listen_client_urls), ["https://10.0.0.1:4001", "https://127.0.0.1:4001"]);
     assert_eq!(texts(&https.initial_advertise_peer_urls), ["https://h:7001"]);
-    assert_eq!(texts(&https.listen_peer_urls), ["https://0.0.0.0:7001"]);
+    assert_eq!(texts(&https.listen_peer_urls), ["https://h:7001"]);
     assert_eq!(texts(&config("-cert-file c -key-file k").listen_client_urls), ["https://127.0.0.1:4001"]);
     let old = config("-cert-file c -key-file k -ca-file ca");
     assert_eq!(old, config("-cert-file c -key-file k -trusted-ca-file ca"));
