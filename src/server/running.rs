@@ -27,6 +27,9 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping member waits for its threads. One of them may still write a large checkpoint.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How often [`Server::ready`] looks at the health checks.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A running member of a cluster.
 ///
 /// The member serves clients on the tokio runtime that calls [`Server::start`], and starts threads
@@ -154,10 +157,9 @@ impl Server {
         self.tls.reload();
     }
 
-    /// Waits until the member accepts writes: it has a leader, and the cluster knows its client
-    /// URLs.
+    /// Waits until the member accepts writes, and its cluster can lose another member.
     ///
-    /// An update must wait for [`Server::health`] instead, because this member may have no vote yet.
+    /// So it suits a readiness probe: it returns when [`Server::health`] is `Ok`, or only reports a lack of space.
     ///
     /// # Errors
     /// The reason why the member has stopped.
@@ -165,6 +167,24 @@ impl Server {
     /// # Cancel safety
     /// Dropping the future only ends the wait.
     pub async fn ready(&self) -> Result<(), ServerError> {
+        self.await_health().await
+    }
+
+    fn await_health(&self) -> BoxFuture<'_, Result<(), ServerError>> {
+        Box::pin(async move {
+            loop {
+                self.announced().await?;
+                // All members reach their quota together, and they still serve reads and deletes.
+                if self.front.checks().iter().all(|(name, problem)| problem.is_none() || *name == "writes") {
+                    return Ok(());
+                }
+                tokio::time::sleep(HEALTH_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Waits until the member accepts writes: it has had a leader, and the cluster knows its client URLs.
+    pub(crate) async fn announced(&self) -> Result<(), ServerError> {
         let mut announced = self.announced.clone();
         tokio::select! {
             biased;
@@ -274,7 +294,7 @@ impl Server {
             let may_return = self.config.can_join_by_itself();
             if may_return && !self.heals() {
                 // A new member knows whether its cluster heals only when it has caught up.
-                _ = tokio::time::timeout(self.transfer_timeout * 3, self.ready()).await;
+                _ = tokio::time::timeout(self.transfer_timeout * 3, self.announced()).await;
             }
 
             let id = self.handle.status().id;

@@ -62,6 +62,8 @@ pub(super) enum Host<'a> {
         phase: &'a watch::Sender<String>,
         /// The ID that the data directory has stored for a registration.
         stored_id: Option<u64>,
+        /// The machine has a backup, so it does not register as a founder.
+        restores: bool,
     },
     /// `introduced` gets the peer URLs that the cluster lists for this member, whenever it had to ask.
     Member {
@@ -75,8 +77,8 @@ pub(super) enum Host<'a> {
 pub(crate) enum Outcome {
     /// It has this ID among these founders at the token.
     Founders(u64, BTreeMap<u64, FoundMember>),
-    /// It founds the cluster of its list.
-    ListAgrees,
+    /// No cluster runs, so it founds that of its list or its backup.
+    MayFound,
     Joined(Joined),
     /// It can only join as a member that an operator has added; see [`Refusal::NotOffered`].
     NotOffered(String),
@@ -125,6 +127,26 @@ impl Agent {
         phase: &watch::Sender<String>,
         own_id: u64,
     ) -> Result<Outcome, StartError> {
+        self.seek_as(phase, own_id, self.founder_id(), false).await
+    }
+
+    /// Like [`Self::seek`], for a machine that would restore a backup, and get the ID `founder_id` by that.
+    pub(crate) async fn seek_before_restore(
+        &self,
+        phase: &watch::Sender<String>,
+        own_id: u64,
+        founder_id: u64,
+    ) -> Result<Outcome, StartError> {
+        self.seek_as(phase, own_id, founder_id, true).await
+    }
+
+    async fn seek_as(
+        &self,
+        phase: &watch::Sender<String>,
+        own_id: u64,
+        founder_id: u64,
+        restores: bool,
+    ) -> Result<Outcome, StartError> {
         tracing::info!(
             url = self.service.as_ref().map(tracing::field::display),
             "looking for the other members"
@@ -132,11 +154,11 @@ impl Agent {
         let awaited =
             if self.service.is_some() { "the discovery service" } else { "the machines of the list" };
         phase.send_replace(format!("waiting for {awaited}"));
-        let request = JoinRequest { id: own_id, derived_id: self.founder_id(), ..self.request() };
+        let request = JoinRequest { id: own_id, derived_id: founder_id, ..self.request() };
         let stored_id = self.service.is_some().then_some(own_id);
         self.machine.lock().set_stored_id(stored_id);
-        let action = self.machine.lock().seek(self.machine.now(), request, self.founder_id());
-        self.run(Host::Starting { phase, stored_id }, action).await
+        let action = self.machine.lock().seek(self.machine.now(), request, founder_id);
+        self.run(Host::Starting { phase, stored_id, restores }, action).await
     }
 
     /// Keeps a running member in its cluster. Returns when the member should give way to a forwarder.
@@ -191,7 +213,16 @@ impl Agent {
                     }
                     event
                 }
-                Action::Found { .. } if self.service.is_none() => return Ok(Outcome::ListAgrees),
+                Action::Found { .. } if self.service.is_none() => return Ok(Outcome::MayFound),
+                Action::Found { may_join_instead }
+                    if matches!(host, Host::Starting { restores: true, .. }) =>
+                {
+                    // Only an open token leaves that choice.
+                    let taken = "the discovery token belongs to a cluster: a restore needs a new one";
+                    return may_join_instead
+                        .then_some(Outcome::MayFound)
+                        .ok_or(StartError::Backup(taken.to_owned()));
+                }
                 Action::Found { may_join_instead } => match self.found(host).await {
                     Err(DiscoveryError::Full { .. }) if may_join_instead => {
                         self.pause(host, RETRY_INTERVAL).await
@@ -296,7 +327,7 @@ impl Agent {
     }
 
     async fn found(&self, host: Host<'_>) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
-        let (Host::Starting { phase, stored_id }, Some(service)) = (host, self.service.clone()) else {
+        let (Host::Starting { phase, stored_id, .. }, Some(service)) = (host, self.service.clone()) else {
             unreachable!("only a machine without data registers at a service")
         };
         let founder = DiscoveryRequest {

@@ -223,8 +223,10 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
 /// Reports the end of the `last` recovery, and waits until an operator orders one.
 async fn await_recovery(mailbox: &Mailbox, server: &Server, last: Option<Order>) -> (Order, RecoveryPlan) {
     if let Some(order) = last {
-        let answer =
-            server.ready().await.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Done);
+        let answer = server
+            .announced()
+            .await
+            .map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Done);
         mailbox.reply(order, answer).await;
     }
     mailbox.await_confirmation(server).await
@@ -328,7 +330,7 @@ async fn follow(
             }
         };
         tokio::select! {
-            ready = server.ready(), if !is_ready => {
+            ready = server.announced(), if !is_ready => {
                 if let Err(end) = ready { return end.into_failure(); }
                 is_ready = true;
                 tracing::info!("ready: the cluster has a leader and knows this member");

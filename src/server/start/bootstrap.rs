@@ -161,7 +161,7 @@ async fn seek_cluster(
             let identity = with_key_of_id(Identity { member_id, peer_urls, ..identity }, Some(key));
             create_founder(config, dir, FoundingMember { identity, members })?
         }
-        Outcome::ListAgrees => {
+        Outcome::MayFound => {
             notes::save_founded_by_token(dir)?;
             let members = with_ids(config.initial_cluster.iter().map(name_and_urls).collect(), agent.token());
             create_founder(config, dir, FoundingMember::new(config, own_urls, members, agent.token()))?
@@ -169,6 +169,28 @@ async fn seek_cluster(
         Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(key))?,
         Outcome::Forward(members) => return Err(StartError::Full { members }),
         Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
+    };
+    notes::forget_first_key(dir)?;
+    Ok(member)
+}
+
+/// Joins the cluster of a token, or of a list and a secret. Returns `None` if this machine may bootstrap it
+/// instead, as the member `founder_id`.
+pub(super) async fn join_if_running(
+    config: &Config,
+    dir: &DataDir,
+    agent: &Agent,
+    phase: &watch::Sender<String>,
+    founder_id: u64,
+) -> Result<Option<RecoveredMember>, StartError> {
+    let key = notes::first_key(dir)?;
+    let member = match Box::pin(agent.seek_before_restore(phase, fingerprint(&key), founder_id)).await? {
+        Outcome::MayFound => None,
+        Outcome::Joined(joined) => Some(create_joining_member(config, dir, joined, Some(key))?),
+        Outcome::Forward(members) => return Err(StartError::Full { members }),
+        Outcome::Founders(..) | Outcome::Restart | Outcome::NotOffered(_) => {
+            unreachable!("this machine does not register, and may found a cluster")
+        }
     };
     notes::forget_first_key(dir)?;
     Ok(member)

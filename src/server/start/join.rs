@@ -15,7 +15,7 @@ use crate::tls;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long to retry while no member answers. The other members may still be starting.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -154,6 +154,19 @@ pub(crate) async fn request_standby(
         }
     }
     Err(failure)
+}
+
+/// Returns the peer URL of a listed member that runs, and belongs to another cluster than `cluster_id`.
+pub(super) async fn find_other_cluster(config: &Config, cluster_id: u64, tls: &TlsPorts) -> Option<String> {
+    let client = &PeerClient::new(tls);
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let ask = async |url: String| {
+        // Members that are at this step too do not answer, so the wait is short.
+        let list = timeout(config.election_timeout * 2, fetch_members(client, &url)).await.ok()?.ok()?;
+        (list.cluster_id != cluster_id).then_some(url)
+    };
+    let asked: Vec<_> = others.flat_map(|member| &member.peer_urls).map(|url| ask(url.to_string())).collect();
+    futures_util::future::join_all(asked).await.into_iter().flatten().next()
 }
 
 fn cluster_of(response: &reqwest::Response) -> Option<u64> {

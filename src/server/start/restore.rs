@@ -7,8 +7,9 @@
 //! With a discovery token, one member is restored alone, and the others join it (`fleet::restored`).
 
 use super::bootstrap::{
-    FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, with_ids,
+    FoundingMember, history_limits, initial_hard_state, initialize, join_if_running, name_and_urls, with_ids,
 };
+use super::join;
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
 use crate::discovery::FoundMember;
@@ -18,6 +19,8 @@ use crate::proto::state::{Record, Renumbering};
 use crate::replica::{ORIGINS_VERSION, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
+use crate::server::fleet::agent::Agent;
+use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, Owner};
 use crate::text::setting::Audience;
 use crate::transfer::backup::BackupError;
@@ -25,6 +28,7 @@ use crate::transfer::open_saved;
 use crate::transfer::point::now_ms;
 use crate::transfer::progress::Progress;
 use std::path::Path;
+use tokio::sync::watch;
 
 /// No cluster counts this far, and one that continued from there could overflow.
 const COUNTER_MAX: u64 = 1 << 62;
@@ -228,9 +232,54 @@ pub(crate) fn step_after_restore(config: &Config, source: &str) -> String {
     }
 }
 
-/// Restores a backup at the start of a member. As in etcd, `-force-new-cluster` ignores the other
-/// members in the settings.
-pub(crate) fn restore_in_place(
+/// Creates a cluster from the backup of `Config::restore`. That setting may be left over from an earlier restore, so the
+/// member first looks for its cluster, as one without a backup does.
+pub(crate) async fn restore_unless_running(
+    config: &Config,
+    dir: &DataDir,
+    file: &Path,
+    tls: &TlsPorts,
+    agent: Option<&Agent>,
+    phase: &watch::Sender<String>,
+) -> Result<RecoveredMember, StartError> {
+    // `existing` says that the member founds nothing.
+    let members =
+        if config.joins_listed_members() { Err(RestoreError::NoNewCluster) } else { founders(config) };
+    let members = members.map_err(|error| match (&error, config.audience) {
+        (RestoreError::NoNewCluster, Audience::Program) => StartError::Backup(NO_NEW_CLUSTER.to_owned()),
+        _ => StartError::Backup(error.to_string()),
+    })?;
+
+    // A member that joins needs no file, and the file may have been deleted since the restore.
+    let opened = open_saved(file, true);
+    let checksum = opened.as_ref().map_or(0, |(_, checksum)| *checksum);
+    let token = restored_token(config, checksum, Numbers::Above(0));
+    let own = FoundingMember::new(config, config.own_peer_urls(), with_ids(members.clone(), &token), &token)
+        .identity;
+    if let Some(agent) = agent {
+        if let Some(member) = join_if_running(config, dir, agent, phase, own.member_id).await? {
+            tracing::info!("the cluster runs, so this member does not restore {}", file.display());
+            return Ok(member);
+        }
+    } else if let Some(url) = join::find_other_cluster(config, own.cluster_id, tls).await {
+        return Err(StartError::Backup(format!(
+            "a member of another cluster runs at {url}. To join it, start without `Config::restore`, and with {}. To \
+             replace it with the backup, stop all its members first",
+            config.audience.join()
+        )));
+    }
+
+    let (records, checksum) = opened.map_err(|error| StartError::Backup(error.to_string()))?;
+    let (saved, nodes) =
+        load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+    tracing::warn!("{}", renumbering_warning(config));
+    tracing::info!("restoring {nodes} keys and directories from {}", file.display());
+    notes::save_restored(dir)?;
+    found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default())
+}
+
+/// Restores a backup for `-force-new-cluster`. As in etcd, this ignores the other members in the settings.
+pub(crate) fn restore_alone(
     config: &Config,
     dir: &DataDir,
     file: &Path,
@@ -240,18 +289,6 @@ pub(crate) fn restore_in_place(
     let (saved, nodes) =
         load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     tracing::warn!("{}", renumbering_warning(config));
-    if !config.force_new_cluster {
-        // Unlike the command, this setting may be left over, and `existing` says that the member founds nothing.
-        let members =
-            if config.joins_listed_members() { Err(RestoreError::NoNewCluster) } else { founders(config) };
-        let members = members.map_err(|error| match (&error, config.audience) {
-            (RestoreError::NoNewCluster, Audience::Program) => StartError::Backup(NO_NEW_CLUSTER.to_owned()),
-            _ => StartError::Backup(error.to_string()),
-        })?;
-        tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-        notes::save_restored(dir)?;
-        return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default());
-    }
     let alone = vec![(config.name.clone(), config.own_peer_urls())];
     let member = found_cluster(config, dir, alone, (saved, checksum), RestoreOptions::default())?;
     tracing::warn!(
@@ -268,6 +305,18 @@ fn has_fixed_step(saved: &State, members: &[FoundMember]) -> bool {
     saved.command_version < ORIGINS_VERSION && members.len() > 1
 }
 
+/// The token from which the members of a restored cluster derive their IDs.
+fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
+    // Members with different numbers must not form one cluster.
+    let checksum = checksum.wrapping_add(match numbers {
+        Numbers::Above(number) => number,
+        Numbers::Bumped(bump) => !bump,
+        Numbers::Lowered => COUNTER_MAX,
+    });
+    let step = if config.small_revisions { " with small revisions" } else { "" };
+    format!("{} restored from {checksum:016x}{step}", config.initial_cluster_token)
+}
+
 /// Writes the data directory of a founding member, with the keys and users of a backup.
 fn found_cluster(
     config: &Config,
@@ -277,14 +326,7 @@ fn found_cluster(
     options: RestoreOptions,
 ) -> Result<RecoveredMember, StartError> {
     let wall_ms = if has_fixed_step(&saved, &members) { 0 } else { now_ms() };
-    // Members with different numbers must not form one cluster.
-    let checksum = checksum.wrapping_add(match options.numbers {
-        Numbers::Above(number) => number,
-        Numbers::Bumped(bump) => !bump,
-        Numbers::Lowered => COUNTER_MAX,
-    });
-    let step = if config.small_revisions { " with small revisions" } else { "" };
-    let token = format!("{} restored from {checksum:016x}{step}", config.initial_cluster_token);
+    let token = restored_token(config, checksum, options.numbers);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));

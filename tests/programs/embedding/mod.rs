@@ -3,6 +3,7 @@
 mod alike;
 mod alone;
 mod calls;
+mod defaults;
 mod healing;
 mod lifecycle;
 mod outages;
