@@ -143,14 +143,16 @@ impl Endpoints {
         }
     }
 
-    /// Replaces the URLs by those that the endpoint `responded` has listed, or by that endpoint if none is usable.
+    /// Replaces the URLs by those that the endpoint `responded` has listed, unless none of them is usable.
     /// That endpoint returns if one of the others leads to another cluster.
     pub(super) fn adopt(&self, responded: Url, announced: Vec<Url>) {
         let (urls, mut known) = (usable(announced, &responded), self.known());
         if known.given.contains(&responded) {
             known.replaced = Some(responded.clone());
         }
-        self.replace(&mut known, if urls.is_empty() { [responded].into() } else { urls.into() });
+        if !urls.is_empty() {
+            self.replace(&mut known, urls.into());
+        }
     }
 
     /// Takes over the URLs that the endpoint `responded` has listed. Keeps that endpoint and the given ones in `kept`,

@@ -254,7 +254,7 @@ impl Client {
     /// Replaces the endpoints by the client URLs that the members have announced.
     ///
     /// It leaves out the URLs that would give up TLS, and the loopback URLs of another machine. If none remains, the client
-    /// keeps the endpoint that has responded. It also returns to that endpoint if a URL leads to another cluster.
+    /// keeps its endpoints. It returns to the one that has responded if a URL leads to another cluster.
     ///
     /// # Errors
     /// Those of [`Client::members`], and [`Error::NoEndpoints`] if no member has announced a URL.

@@ -101,17 +101,17 @@ def applied_once(ctx):
 def heartbeat_loop(ctx):
     """The loop of the README, with several endpoints, keeps its key while one member after another fails."""
     members = ctx.static_cluster()
-    command = f"{ctx.programs['etcdctl']} {' '.join(endpoints(members))} set /services/web/1 10.0.0.7:80 --ttl 6"
+    command = f"{ctx.programs['etcdctl']} {' '.join(endpoints(members))} set /services/web/1 10.0.0.7:80 --ttl 10"
     loop = programs.start(ctx, "loop", "sh", "-c", f"while :; do {command}; sleep 1; done")
     ctx.cleanups.append(lambda: os.killpg(loop.process.pid, signal.SIGKILL) if loop.alive else None)
     wait_for(lambda: value_at(ctx, members[2], "/services/web/1"), "the key")
     first = ctx.get(members[2], "/services/web/1").node["modifiedIndex"]
     members[0].pause()
-    time.sleep(8)
+    time.sleep(12)
     members[0].resume()
     ctx.wait_healthy(members)
     cut_off(ctx, members[0])
-    time.sleep(8)
+    time.sleep(12)
 
     last, actions = ctx.get(members[2], "/services/web/1").node["modifiedIndex"], set()
     while first < last:
@@ -153,12 +153,18 @@ def no_tokens(ctx):
     service, public = ctx.discovery_service(), ctx.dir / "public"
     public.mkdir()
     client, at = Client(service), endpoints([service])
+
+    def register(token, number, headers=None):
+        form = {"value": f"n{number}=http://10.0.0.{number}:7001", "prevExist": "false"}
+        answer = request("PUT", f"{service.url}/{token}/{number}", form, headers=headers)
+        expect_equal(answer.status, 201, f"the status of a registration ({answer.text})")
+
     tokens = [ctx.new_token(service).rsplit("/", 1)[1]]
     client.set("/kept", "before")
     archiver = Archiver(ctx, [service], name="public/archive").catch_up()
     tokens.append(ctx.new_token(service).rsplit("/", 1)[1])
     for token in tokens:
-        request("PUT", f"{service.url}/{token}/1234", {"value": "n1=http://10.0.0.1:7001"})
+        register(token, 1)
     client.set("/kept", "after")
     archiver.catch_up()
     quorate(ctx, "backup", *at, "--out", public / "backup.gz", says="the backup lacks the discovery tokens")
@@ -171,7 +177,7 @@ def no_tokens(ctx):
     # The archive continues across a change of authentication, although its base has no tokens.
     archiver.process.stop()
     root = client.enable_users()
-    request("PUT", f"{service.url}/{tokens[0]}/5678", {"value": "n2=http://10.0.0.2:7001"})
+    register(tokens[0], 2, credentials(ROOT))
     root.set("/kept", "with users")
     Archiver(ctx, [service], "--user", ROOT, name="public/archive").catch_up()
     quorate(ctx, "backup", *at, "--user", ROOT, "--out", ctx.dir / "private.gz")
