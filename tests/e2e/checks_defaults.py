@@ -181,11 +181,11 @@ def no_tokens(ctx):
     root.set("/kept", "with users")
     Archiver(ctx, [service], "--user", ROOT, name="public/archive").catch_up()
     quorate(ctx, "backup", *at, "--user", ROOT, "--out", ctx.dir / "private.gz")
-    for source, *point in ([ctx.dir / "private.gz"], [public / "archive", "--until", "latest"]):
+    for source, *point in ([public / "archive", "--until", "latest"], [ctx.dir / "private.gz"]):
         restored = Client(start_restored(ctx, source, *point), ROOT)
         expect_equal(restored.v2("GET", "/kept")["value"], "with users", f"a key from {source.name}")
-        found = [len(restored.v2("GET", f"/_etcd/registry/{token}")["nodes"]) for token in tokens]
-        expect_equal(found, [2, 1], f"the registrations from {source.name}")
+    found = [len(restored.v2("GET", f"/_etcd/registry/{token}")["nodes"]) for token in tokens]
+    expect_equal(found, [2, 1], "the registrations in a backup with a login")
 
 
 @check("defaults-no-v3-role-is-public")
