@@ -1,5 +1,6 @@
 # Three members on one host, for development. Load the image first (install.md).
-#   quorate cert secret > deploy/containers/secret    # once; the user of the containers must be able to read it
+#   quorate cert secret > deploy/containers/secret    # once
+#   sudo chgrp 65532 deploy/containers/secret         # the group of the containers
 #   docker compose --file deploy/containers/compose.yaml up --wait
 #   quorate ctl --endpoints 127.0.0.1:4001 put /hello world
 #   docker compose --file deploy/containers/compose.yaml exec n1 quorate status

@@ -1,5 +1,6 @@
 //! Hides the secrets in discovery URLs and flags, so that they can be logged.
 
+use crate::text::user_input::endpoint_names;
 use crate::text::{HIDDEN, mask_password};
 use std::ffi::OsStr;
 
@@ -14,7 +15,11 @@ pub(crate) fn redact_setting(flag: &str, value: &str) -> String {
         ("discovery-token", _) => shorten(value),
         ("discovery-password", _) => HIDDEN.to_owned(),
         ("discovery-user", Some((name, _))) => format!("{name}:{HIDDEN}"),
-        _ => redact(value),
+        ("discovery", _) => redact(value),
+        _ if flag == "discovery-endpoints" || value.contains("://") => {
+            endpoint_names(value).map(|url| redact_url(&url)).collect::<Vec<_>>().join(",")
+        }
+        _ => value.to_owned(),
     }
 }
 
@@ -43,25 +48,21 @@ pub(super) fn shorten(token: &str) -> String {
     }
 }
 
-/// Replaces the passwords in the URLs of a text, and shortens their last path segments, which are
-/// the tokens of discovery URLs. The text is a URL, or an argument of the command line.
+/// Hides the password of a discovery URL, and shortens its token. The URL may be invalid, and may lack its
+/// scheme or all but the token.
 #[must_use]
-pub fn redact(text: &str) -> String {
-    // A password may contain commas.
-    if text.contains('@') {
-        return redact_url(text);
-    }
-    text.split(',').map(redact_url).collect::<Vec<_>>().join(",")
+pub fn redact(url: &str) -> String {
+    if url.contains(['/', ':', '.']) { redact_url(url) } else { shorten(url) }
 }
 
+/// Replaces the password, and shortens the last segment of the path.
 fn redact_url(text: &str) -> String {
-    if !text.contains("://") {
-        return text.to_owned();
-    }
     let masked = mask_password(text);
     let start = masked.find("://").map_or(0, |at| at + "://".len());
     let (front, address) = masked.split_at(masked.rfind('@').map_or(start, |at| start.max(at + 1)));
-    let shown = match address.trim_end_matches('/').rsplit_once('/') {
+    // A query or a comment may contain slashes.
+    let path = address.split(['?', '#']).next().unwrap_or_default();
+    let shown = match path.trim_end().trim_end_matches('/').rsplit_once('/') {
         Some((before, token)) if token.chars().count() > SHOWN_CHARS => {
             format!("{before}/{}", shorten(token))
         }
@@ -102,7 +103,14 @@ mod tests {
             ("/var/lib/quorate".to_owned(), ""),
         ] {
             let expected = if expected.is_empty() { &text } else { expected };
-            assert_eq!(redact(&text), expected);
+            assert_eq!(redact_setting("", &text), expected);
+        }
+        for (text, expected) in [
+            (format!("u:p,q@d:4001/{token}"), "u:xxxxx@d:4001/01234567..."),
+            (format!("http://d/{token} # see a/b"), "http://d/01234567..."),
+            (token.to_owned(), "01234567..."),
+        ] {
+            assert_eq!(redact_setting("discovery", &text), expected);
         }
     }
 }

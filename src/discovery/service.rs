@@ -6,7 +6,7 @@ use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
 use super::waiting_room::{REQUEST_TIMEOUT, ROOM_HEADER, ROOM_SUFFIX, Room};
 use crate::net::{body, http};
-use crate::text::error_chain;
+use crate::text::{error_chain, user_input};
 use crate::tls::{TlsFiles, discovery_client, explain};
 use crate::v2_client;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
@@ -71,6 +71,7 @@ pub(super) struct Service {
 /// Parses a discovery URL, and checks its form.
 pub(crate) fn parse_url(url: &str) -> Result<Url, DiscoveryError> {
     let bad = |reason: String| DiscoveryError::BadUrl { url: redact(url), reason };
+    user_input::check_login(url).map_err(|reason| bad(reason.to_owned()))?;
     let parsed = Url::parse(url).map_err(|error| bad(error.to_string()))?;
     if !matches!(parsed.scheme(), "http" | "https") || !parsed.has_host() {
         return Err(bad("it must begin with http:// or https:// and a host".to_owned()));

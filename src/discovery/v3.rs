@@ -46,8 +46,9 @@ impl V3Service {
             return Err(bad("-discovery-endpoints is empty".to_owned()));
         }
         let tls = endpoints.iter().any(uses_tls).then(|| tls(settings)).transpose().map_err(bad)?;
-        let credentials =
-            settings.credentials().map(|(name, password)| Credentials::password(name, password));
+        let in_url = crate::text::user_input::login(&endpoints, &endpoints);
+        let login = settings.credentials().or(in_url.as_ref().map(|(name, password)| (&**name, &**password)));
+        let credentials = login.map(|(name, password)| Credentials::password(name, password));
         let timeouts = Timeouts {
             tcp: settings.dial_timeout,
             // TCP, TLS and the first call take up to four round trips.

@@ -2,6 +2,7 @@
 
 use super::resolver::resolve;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::redirect::{Action, Attempt, Policy};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,9 +20,18 @@ const ROUNDS_MAX: u128 = 16;
 pub(crate) fn builder(connect_timeout: Duration) -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .no_proxy()
+        .redirect(Policy::custom(stay_inside_tls))
         .connect_timeout(connect_timeout)
         .dns_resolver(Resolver(connect_timeout.saturating_sub(LOOKUP_MARGIN)))
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+}
+
+/// A path can contain a secret, such as a discovery token.
+fn stay_inside_tls(redirect: Attempt<'_>) -> Action {
+    if redirect.url().scheme() != "https" && redirect.previous().iter().any(|url| url.scheme() == "https") {
+        return redirect.error("redirect from https to http");
+    }
+    Policy::default().redirect(redirect)
 }
 
 /// [`resolve`] for reqwest, with this patience.

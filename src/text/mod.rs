@@ -62,7 +62,9 @@ pub(crate) fn mask_password(endpoint: &str) -> String {
 /// Joins endpoints with commas, and hides their passwords.
 #[cfg(feature = "server")]
 pub(crate) fn mask_passwords(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    endpoints.into_iter().map(|endpoint| mask_password(endpoint.as_ref())).collect::<Vec<_>>().join(",")
+    // The caller may have split a password at its commas.
+    let list = endpoints.into_iter().map(|part| part.as_ref().to_owned()).collect::<Vec<_>>().join(",");
+    user_input::endpoint_names(&list).map(|endpoint| mask_password(&endpoint)).collect::<Vec<_>>().join(",")
 }
 
 /// Joins the messages of an error and its causes with colons.

@@ -1,5 +1,7 @@
 //! Reads what people type: durations, times, sizes and endpoints. Each error names its cause.
 
+use super::comment::refuse_comment;
+use super::mask_password;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use reqwest::Url;
 use std::time::Duration;
@@ -104,16 +106,58 @@ pub(crate) fn size(text: &str) -> Result<u64, &'static str> {
     if size.0 < u64::MAX || unit.is_empty() { Ok(size.0) } else { Err("this size is too large") }
 }
 
-/// Splits a list of endpoints at its commas.
+/// Splits a list of endpoints at its commas, except those in a password.
 pub(crate) fn endpoint_names(list: &str) -> impl Iterator<Item = String> {
-    let names = list.split(',').map(|name| name.trim().trim_matches('"'));
+    let (mut names, mut start) = (Vec::new(), 0);
+    for (at, _) in list.match_indices(',') {
+        if !is_inside_password(&list[start..at], &list[at + 1..]) {
+            names.push(&list[start..at]);
+            start = at + 1;
+        }
+    }
+    names.push(&list[start..]);
+    let names = names.into_iter().map(|name| name.trim().trim_matches('"'));
     names.filter(|name| !name.is_empty()).map(str::to_owned)
+}
+
+/// Whether a login goes on after the comma between these texts. `before` begins with an endpoint.
+fn is_inside_password(before: &str, after: &str) -> bool {
+    let Some((rest, _)) = after.split_once('@').filter(|(rest, _)| !rest.contains("://")) else {
+        return false;
+    };
+    // In `USER:PASSWORD@HOST,USER:PASSWORD@HOST`, each endpoint has its own login.
+    let is_next_login = before.contains('@') && rest.contains(':');
+    before.rsplit("://").next().is_some_and(|login| login.contains(':')) && !is_next_login
+}
+
+/// Fails if the URL's parser would take a part of the password for the port or the path.
+pub(crate) fn check_login(url: &str) -> Result<(), &'static str> {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    match rest.rsplit_once('@') {
+        Some((login, _)) if login.contains(':') && login.contains(['/', '?', '#', '\\']) => {
+            Err("in the password, write %2F for /, %3F for ?, %23 for # and %5C for \\")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The user and the password in the first of these endpoints that has them, for a client that logs in once
+/// for all endpoints. A password that was given for TLS must not leave it.
+#[cfg(feature = "v3")]
+pub(crate) fn login(logins: &[Url], endpoints: &[Url]) -> Option<(String, String)> {
+    let has_plain_endpoint = endpoints.iter().any(|url| url.scheme() == "http");
+    let is_usable =
+        |url: &&Url| !url.username().is_empty() && (url.scheme() == "http" || !has_plain_endpoint);
+    let url = logins.iter().find(is_usable)?;
+    let decode = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
+    Some((decode(url.username()), decode(url.password().unwrap_or_default())))
 }
 
 /// Reads a URL, `HOST:PORT` or a Unix socket. `prefers_tls` decides if the scheme does not.
 pub(crate) fn endpoint(name: &str, prefers_tls: bool) -> Result<Url, String> {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
     let name = name.trim();
+    refuse_comment(&mask_password(name))?;
     let s = if prefers_tls || name.starts_with("unixs:") { "s" } else { "" };
     let text = match (name.split_once(':'), name.split_once("://")) {
         (Some(("unix" | "unixs", path)), _) => {
@@ -130,6 +174,7 @@ pub(crate) fn endpoint(name: &str, prefers_tls: bool) -> Result<Url, String> {
 
 /// Go also takes `:2379`, and brackets around any host.
 fn address(text: &str) -> Result<String, &'static str> {
+    check_login(text)?;
     if text.parse::<std::net::Ipv6Addr>().is_ok() {
         return Err("an IPv6 address needs brackets, as in [::1]:4001");
     }
@@ -161,6 +206,31 @@ mod tests {
             assert_eq!(parsed, [plain, secure]);
         }
         assert!(endpoint("ftp://h", false).is_err() && endpoint("h:x", false).is_err());
+    }
+
+    #[test]
+    fn a_password_is_never_split() {
+        for names in [
+            &["http://u:a,b@h:1", "http://h:2"][..],
+            &["h:1", "http://u:1,b:c,@h:2", "h:3"],
+            &["u:a,b@h:1"],
+            &["http://u:a@b,c@h:1"],
+            &["u:a@h:1", "u:a@h:2"],
+        ] {
+            assert_eq!(endpoint_names(&names.join(",")).collect::<Vec<_>>(), names);
+        }
+        for password in ["a/b", "12/b", "/b", "12#b", "12?b", "a@b/c", "a #b"] {
+            let error = endpoint(&format!("http://u:{password}@h:1"), false).unwrap_err();
+            assert!(error.starts_with("in the password, write %2F"), "{password}: {error}");
+        }
+    }
+
+    #[cfg(feature = "v3")]
+    #[test]
+    fn a_login_is_decoded_and_stays_inside_tls() {
+        let urls = ["https://u:a%2F,b@h:1", "http://h:2"].map(|name| endpoint(name, false).unwrap());
+        assert_eq!(login(&urls, &urls[..1]), Some(("u".to_owned(), "a/,b".to_owned())));
+        assert_eq!(login(&urls, &urls), None);
     }
 
     #[test]

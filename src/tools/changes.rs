@@ -8,7 +8,7 @@ use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool};
 use crate::transfer::archive;
 use crate::transfer::changes::Change;
-use crate::transfer::point::{Point, parse_point, show_time};
+use crate::transfer::point::{Point, now_ms, parse_point, show_time};
 use crate::transfer::progress::Progress;
 use crate::v2_client::form;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub(crate) struct Args {
 
     /// Only changes after a revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "POINT", value_parser = parse_since)]
-    since: Option<Point>,
+    since: Option<Since>,
 
     /// Read an archive instead of the cluster's history
     #[arg(long, value_name = "DIR")]
@@ -46,10 +46,19 @@ pub(crate) struct Args {
     connection: ConnectionArgs,
 }
 
-fn parse_since(text: &str) -> Result<Point, String> {
-    Some(parse_point(text)?)
-        .filter(|point| *point != Point::Latest)
-        .ok_or_else(|| "nothing is later".to_owned())
+#[derive(Clone, Copy, Debug)]
+struct Since {
+    point: Point,
+    /// Set if the point is this many milliseconds ago, by the clock of this machine.
+    ago_ms: Option<u64>,
+}
+
+fn parse_since(text: &str) -> Result<Since, String> {
+    let ago = crate::text::user_input::duration(text).ok().filter(|ago| !ago.is_zero());
+    match parse_point(text)? {
+        Point::Latest => Err("nothing is later".to_owned()),
+        point => Ok(Since { point, ago_ms: ago.map(|ago| ago.as_millis().try_into().unwrap_or(u64::MAX)) }),
+    }
 }
 
 #[derive(Deserialize)]
@@ -58,6 +67,17 @@ pub(super) struct Page {
     pub(super) items: Vec<Change>,
     pub(super) next: Option<Next>,
     pub(super) earliest_revision: i64,
+    /// The time on the clock that has dated the changes. Not every member that a client can reach sends it.
+    now_ms: Option<u64>,
+}
+
+impl Page {
+    /// The query of a page without changes.
+    pub(super) const EMPTY: &str = "after=0&before=0";
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now_ms.unwrap_or_else(now_ms)
+    }
 }
 
 #[derive(Deserialize)]
@@ -90,18 +110,26 @@ impl Args {
             );
         }
         let keys = KeyRange::prefix(self.prefix.clone().into());
-        archive::visit_revisions(path, self.since, |revision| {
+        archive::visit_revisions(path, self.since.map(|since| since.point), |revision| {
             Change::of(revision, &keys, |_| true).map_or(Ok(()), |change| Ok(list.add(&change)?))
         })
     }
 
     async fn list_history(&self, list: &mut List) -> Result<(), Failure> {
         let mut remote = Remote::new(&self.connection, "/debug/v3/changes", "a user")?;
+        let since = match self.since {
+            Some(Since { ago_ms: Some(ago_ms), .. }) => {
+                let page: Page =
+                    serde_json::from_slice(&remote.call(Method::GET, Page::EMPTY, Bytes::new()).await?)?;
+                Some(Point::Time(page.now_ms().saturating_sub(ago_ms)))
+            }
+            since => since.map(|since| since.point),
+        };
         let mut progress = Progress::new("reading the changes");
         let mut next: Option<Next> = None;
         let mut begins_late = false;
         loop {
-            let position = match (&next, self.since) {
+            let position = match (&next, since) {
                 (Some(Next { after, before }), _) => format!("after={after}&before={before}"),
                 (None, Some(Point::Revision(revision))) => format!("after={revision}"),
                 (None, Some(Point::Time(ms))) => format!("after=0&afterMs={ms}"),
@@ -112,10 +140,10 @@ impl Args {
             progress.add(json.len());
             let page: Page = serde_json::from_slice(&json)?;
             let earliest = page.earliest_revision;
-            if let (None, Some(Point::Revision(since))) = (&next, self.since) {
+            if let (None, Some(Point::Revision(since))) = (&next, since) {
                 begins_late = since.max(1) < earliest;
             }
-            if matches!((&next, self.since), (None, Some(Point::Time(_))))
+            if matches!((&next, since), (None, Some(Point::Time(_))))
                 && page.items.first().is_some_and(|first| first.time_ms.is_none())
             {
                 eprintln!(

@@ -33,7 +33,7 @@ const COMMANDS: &[Command] = &[
         usage: "ctl COMMAND",
         summary: "put, get, watch and more, with the v3 API",
         describe: ctl::command,
-        run: |args| ctl::run(args, "127.0.0.1:4001"),
+        run: |args| ctl::run(args, ctl::Defaults::at("127.0.0.1:4001")),
     },
     Command {
         usage: "v2 COMMAND",

@@ -4,15 +4,26 @@
 //! `ETCDCTL_CA_FILE` for `--ca-file`. An empty one counts as missing.
 
 use super::cli::failure::print_warning;
+use super::cli::flags::is_false;
 use super::cli::password;
 use crate::text::user_input;
 use crate::tls::ClientFiles;
 use crate::v2_client::{Client, Error};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use reqwest::{Method, StatusCode};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:4001";
+pub(super) const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:4001";
+
+/// The default of `quorate v2` and `etcdctl`. They use the one that [`local_endpoint`] returns.
+pub(super) const LOCAL_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
+
+/// How long [`local_endpoint`] waits for each port.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The endpoints in `tls.env`. The member on this machine has one of them.
 pub(super) const LOCAL_TLS_ENDPOINTS: &str = "https://127.0.0.1:4001,https://127.0.0.1:2379";
@@ -63,6 +74,25 @@ pub(super) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
 
+/// Looks up a variable. One that is not UTF-8 must not count as missing.
+pub(super) fn environment(name: &str) -> Option<String> {
+    Some(std::env::var_os(name)?.to_string_lossy().into_owned())
+}
+
+/// Returns the one of the [`LOCAL_ENDPOINTS`] at which the member of this machine runs.
+///
+/// An etcd on the second port may run beside a member that is down, and must not get its writes.
+pub(super) async fn local_endpoint() -> Option<&'static str> {
+    let (own, of_etcd) = LOCAL_ENDPOINTS.split_once(',')?;
+    if !matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(own.strip_prefix("http://")?)).await, Ok(Err(_))) {
+        return Some(own);
+    }
+    let client = Client::builder().build([of_etcd]).ok()?;
+    let asked = client.send_raw(Method::GET, of_etcd, ("/v2/status", ""), bytes::Bytes::new());
+    let status = timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.ok()?.status();
+    (status != StatusCode::NOT_FOUND).then_some(of_etcd)
+}
+
 /// What the user has set, for a command that uses HTTP.
 #[derive(Clone, Copy)]
 pub(super) struct Given<'a> {
@@ -88,12 +118,13 @@ impl Given<'_> {
         self.find(setting.spellings.iter().rev()).map(|(_, value)| value)
     }
 
-    /// Splits a list. With the certificates of the v3 tool, an endpoint without a scheme uses TLS, as there.
+    /// Splits a list. With the TLS settings of the v3 tool, an endpoint without a scheme uses TLS, as there.
     pub(super) fn endpoints(self, list: &str) -> Vec<String> {
         let is_v3 = |setting: &Setting| {
             self.find(setting.spellings.iter().rev()).is_some_and(|(name, _)| name == setting.spellings[0])
         };
-        let scheme = if is_v3(&CA) || is_v3(&CERT) { "https://" } else { "" };
+        let asks_for_tls = (self.env)("ETCDCTL_INSECURE_TRANSPORT").is_some_and(|text| is_false(&text));
+        let scheme = if is_v3(&CA) || is_v3(&CERT) || asks_for_tls { "https://" } else { "" };
         user_input::endpoint_names(list)
             .map(|name| if name.contains("://") { name } else { format!("{scheme}{name}") })
             .collect()
@@ -173,12 +204,38 @@ impl std::fmt::Debug for ConnectionArgs {
 
 impl ConnectionArgs {
     fn with_given<T>(&self, read: impl FnOnce(Given<'_>) -> T) -> T {
-        read(Given { flags: &|name| self.flags.get(name).cloned(), env: &|name| std::env::var(name).ok() })
+        read(Given { flags: &|name| self.flags.get(name).cloned(), env: &environment })
     }
 
     pub(crate) fn client(&self) -> Result<Client, Error> {
-        let list = self.with_given(|given| given.find(ENDPOINTS.spellings.iter()));
-        self.client_of(&[list.map_or_else(|| DEFAULT_ENDPOINT.to_owned(), |(_, list)| list)])
+        self.client_of(&[self.endpoints()?])
+    }
+
+    /// Like [`Self::client`], but without `--user`.
+    pub(crate) fn guest(&self) -> Result<Client, Error> {
+        self.guest_of(&[self.endpoints()?])
+    }
+
+    fn endpoints(&self) -> Result<String, Error> {
+        const DOMAIN: &str = "ETCDCTL_DISCOVERY_SRV";
+        match self.with_given(|given| given.find(ENDPOINTS.spellings.iter())) {
+            Some((_, list)) => Ok(list),
+            // The member on this machine may belong to another cluster.
+            None if environment(DOMAIN).is_some_and(|domain| !domain.is_empty()) => Err(
+                Error::InvalidConfig(format!("only ctl and v2 use {DOMAIN}; this command needs --endpoints")),
+            ),
+            None => Ok(DEFAULT_ENDPOINT.to_owned()),
+        }
+    }
+
+    /// Asks only once.
+    fn ask_for_password(&self) -> Result<String, Error> {
+        if let Some(password) = self.asked_password.get() {
+            return Ok(password.clone());
+        }
+        let asked = password::ask_for_login();
+        let password = asked.map_err(|failure| Error::InvalidConfig(failure.stderr.trim_end().to_owned()))?;
+        Ok(self.asked_password.get_or_init(|| password).clone())
     }
 
     /// Creates a client with other endpoints.
@@ -203,10 +260,9 @@ impl ConnectionArgs {
                 .warn(print_warning)
                 .tls_files(files.map_err(|error| Error::InvalidConfig(error.to_string()))?);
             if let Some((name, password)) = given.user().filter(|_| logs_in) {
-                builder = builder.credentials(
-                    name,
-                    password.unwrap_or_else(|| self.asked_password.get_or_init(password::ask_person).clone()),
-                );
+                let password = password.map_or_else(|| self.ask_for_password(), Ok)?;
+                password::check_login(&name, &password).map_err(Error::InvalidConfig)?;
+                builder = builder.credentials(name, password);
             }
             builder.build(given.endpoints(&endpoints.join(",")))
         })
@@ -218,7 +274,7 @@ impl ConnectionArgs {
             let value = if USER.spellings.contains(name) {
                 value.split(':').next().unwrap_or_default().to_owned()
             } else if ENDPOINTS.spellings.contains(name) {
-                crate::text::mask_passwords(value.split(','))
+                crate::text::mask_passwords([value])
             } else {
                 value.clone()
             };

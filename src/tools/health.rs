@@ -17,7 +17,7 @@ pub(super) struct Args {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
-        let (client, mut failures) = (self.connection.client()?, Vec::new());
+        let (client, mut failures) = (self.connection.guest()?, Vec::new());
         for url in client.endpoint_names() {
             match client.health(&url).await {
                 Ok(true) => return Ok(print(&format!("{url} is healthy\n"))?),

@@ -3,7 +3,7 @@
 use crate::text::printable;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::remote::Remote;
-use crate::tools::tool::{Failure, Tool};
+use crate::tools::tool::{Failure, Tool, Usage};
 use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser, value_parser};
@@ -27,7 +27,7 @@ use std::io::Write as _;
     group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "byte_rate", "leases", "remove"]).multiple(true).requires("tenant"))
 )]
 pub(crate) struct Args {
-    /// The key prefix, such as /team-a/. A new quota replaces both --bytes and --keys
+    /// The key prefix, such as /team-a/. Limits that you omit are unchanged
     #[arg(long)]
     prefix: Option<String>,
     /// Maximum total size of keys and values under the prefix, such as 500000, 100MB or 2GiB
@@ -129,13 +129,9 @@ impl Tool for Args {
 /// The query that makes the change, and the limit that it replaces.
 fn change(args: &Args, before: &Limits) -> Option<(String, Option<String>)> {
     if let Some(prefix) = &args.prefix {
-        if prefix.ends_with('*') && !args.remove {
-            eprintln!(
-                "warning: a prefix is no pattern, so this limits only keys that contain the *. Leave it out"
-            );
-        }
-        let numbers = format!("bytes={}&keys={}", args.bytes.unwrap_or(0), args.keys.unwrap_or(0));
         let old = before.quotas.iter().find(|quota| quota.prefix == *prefix);
+        let (bytes, keys) = old.filter(|_| !args.remove).map_or((0, 0), |old| (old.bytes, old.keys));
+        let numbers = format!("bytes={}&keys={}", args.bytes.unwrap_or(bytes), args.keys.unwrap_or(keys));
         return Some((format!("{}&{numbers}", form([("prefix", prefix)])), old.map(Quota::describe)));
     }
     let user = args.user.as_ref()?;
@@ -153,6 +149,9 @@ fn change(args: &Args, before: &Limits) -> Option<(String, Option<String>)> {
 }
 
 async fn limit(args: Args) -> Result<(), Failure> {
+    if args.prefix.as_ref().is_some_and(|prefix| prefix.ends_with('*')) && !args.remove {
+        return Err(Usage("a prefix is no pattern; leave the * out".to_owned()).into());
+    }
     let mut remote = Remote::new(&args.connection, "/v2/limits", "the role root")?;
     let mut json = remote.call(Method::GET, "", Bytes::new()).await?;
     if let Some((query, old)) = change(&args, &serde_json::from_slice(&json)?) {

@@ -27,9 +27,11 @@ impl Client {
         (settings.timeout.unwrap_or(Duration::MAX), settings.total_timeout.unwrap_or(Duration::MAX))
     }
 
-    /// The user and the password.
-    pub(crate) fn credentials(&self) -> Option<&(String, String)> {
-        self.transport.settings.credentials.as_ref()
+    /// The user and the password, from the settings or else from an endpoint.
+    pub(crate) fn credentials(&self) -> Option<(String, String)> {
+        let settings = &self.transport.settings;
+        let in_url = || crate::text::user_input::login(&settings.logins, &self.transport.endpoints.urls());
+        settings.credentials.clone().or_else(in_url)
     }
 
     pub(crate) fn tls(&self) -> &ClientTls {

@@ -330,10 +330,12 @@ def users(ctx):
     expect(not has_hashes(archiver.dir), "everybody can download the hashes of passwords")
     unprotected = Client(start_restored(ctx, archiver.dir, "--until", revision))
     expect_equal(unprotected.v3("auth/user/list")["users"], ["app", "early"], "the users while authentication was disabled")
-    unprotected.enable_users()
+    restored_root = unprotected.enable_users()
     for user in (app, "app:", "early:before-the-base", "early:"):
         name, password = user.split(":")
         expect(unprotected.try_v3("auth/authenticate", name=name, password=password).status != 200, f"{user} logs in without a hash")
+    restored_root.v3("auth/user/changepw", name="app", password="again")
+    unprotected.v3("auth/authenticate", name="app", password="again")
 
     root = client.enable_users()
     expect_equal(archiver.process.wait_for_exit(PATIENCE), 1, "exit code of an archiver without a user")

@@ -114,9 +114,9 @@ def more_limits(ctx):
         yield refusal(tenant.try_v3("kv/put", key=b64("/team-a/2"), value=b64(value)))
         yield refusal(tenant.try_v2("PUT", "/team-a/2", value=value))
 
-    limit(ctx, members, "--prefix", "/team-a/*", "--keys", 1, says="no pattern")
-    limit(ctx, members, "--prefix", "/team-a/", "--keys", 1)
-    limit(ctx, members, "--prefix", "/team-a/", "--bytes", 150_000, says="replaced prefix /team-a/: 0 bytes, 0 of 1 keys")
+    limit(ctx, members, "--prefix", "/team-a/", "--keys", 9)
+    limit(ctx, members, "--prefix", "/team-a/", "--bytes", 150_000, says="replaced prefix /team-a/: 0 bytes, 0 of 9 keys")
+    limit(ctx, members, says="0 of 9 keys")
     for _ in range(2):
         tenant.put("/team-a/1", "v" * 100_000)
     index = tenant.try_v2("GET", "/team-a/1").headers["X-Raft-Index"]

@@ -1,13 +1,14 @@
 """All commands agree: on names, and on how they reach a cluster."""
 
 import json
+import re
 import subprocess
 import time
 
 from checking import check, eventually, expect, expect_equal
 from cluster import ROOT
 from locking import output_as_holder
-from programs import start
+from programs import etcdctl_command, start
 
 
 def succeed(ctx, *argv, env=None):
@@ -60,22 +61,6 @@ def same_meaning(ctx):
     expect_equal(succeed(ctx, *edition, "get", "/s").stdout, "/s\n1\n", "the output without the variable")
 
 
-@check("commands-warn-of-ignored-arguments")
-def ignored_arguments(ctx):
-    [member] = ctx.static_cluster(size=1)
-    for line, output, ignored in [
-        ("set /d/a b --tll 60", "b\n", '"--tll" "60"'),
-        ("set /d/a -v --ttl 600", "-v\n", None),
-        ("put /d/a b c", "OK\n", '"c"'),
-        ("get /d/a /d/b", "b\n", '"/d/b"'),
-        ("get /d --prefix", "/d/a\nb\n", None),
-        ("lease list all", "found 0 leases\n", '"all"'),
-        ("lock /l -- echo a b", "a b\n", None),
-    ]:
-        done = succeed(ctx, ctx.programs["etcdctl"], "--endpoints", member.url, *line.split())
-        expect_equal((done.stdout, done.stderr), (output, f"Warning: ignoring extra arguments: {ignored}\n" if ignored else ""), line)
-
-
 @check("commands-of-both-apis-share-a-lock")
 def share_a_lock(ctx):
     [member] = ctx.static_cluster(size=1)
@@ -85,24 +70,30 @@ def share_a_lock(ctx):
     def own(tool, command, name):
         return start(ctx, f"owner{len(ctx.members)}", *tool, *(word.format(name) for word in command))
 
-    # With a clean path, each kind waits for each other kind.
+    # With a clean path, each kind waits for each other kind. Other names have their keys in different places.
     pairs = [(v2, old, v3, new) for old in (lock, elect) for new in (lock, elect)]
-    pairs += [(*pair[2:], *pair[:2]) for pair in pairs]
-    owners = [own(*pair[:2], f"/clean/{at}") for at, pair in enumerate(pairs)]
-    eventually(lambda: all(owner.output() for owner in owners), 60, "the first candidates are the owners")
-    waiters = [own(*pair[2:], f"/clean/{at}") for at, pair in enumerate(pairs)]
-    time.sleep(2)
-    for pair, owner, waiter in zip(pairs, owners, waiters, strict=True):
-        expect_equal((waiter.alive, output_as_holder(waiter)), (True, ""), f"the second candidate of {pair}")
-        owner.stop()
-        eventually(lambda waiter=waiter: output_as_holder(waiter), 20, f"the second candidate of {pair} is the owner")
-        waiter.stop()
-        expect("Warning" not in owner.output() + waiter.output(), f"a needless warning: {pair}")
-
-    # Other names have their keys in different places.
+    names = [f"/clean/{at}" for at in range(len(pairs))]
     for command, name in [(lock, "a"), (lock, "/b/"), (lock, "//c"), (lock, "/d/./e"), (elect, "f")]:
-        old, _ = own(v2, command, name), own(v3, command, name)
-        eventually(lambda old=old, name=name: f"Warning: {name} has two owners" in old.output(), 20, f"a warning for {name}")
+        pairs.append((v2, command, v3, command))
+        names.append(name)
+    cases = [*zip(pairs, names, strict=True)]
+    cases += [((*pair[2:], *pair[:2]), re.sub(r"\w+", r"\g<0>2", name)) for pair, name in cases]
+    owners = [own(*pair[:2], name) for pair, name in cases]
+    eventually(lambda: all(owner.output() for owner in owners), 60, "the first candidates are the owners")
+    waiters = [own(*pair[2:], name) for pair, name in cases]
+    time.sleep(2)
+    for case, owner, waiter in zip(cases, owners, waiters, strict=True):
+        expect_equal((waiter.alive, output_as_holder(waiter)), (True, ""), f"the second candidate of {case}")
+        owner.stop()
+        eventually(lambda waiter=waiter: output_as_holder(waiter), 20, f"the second candidate of {case} is the owner")
+        waiter.stop()
+        expect("Warning" not in owner.output() + waiter.output(), f"a needless warning: {case}")
+
+    # etcd's tool does not look for the key of a v2 leader.
+    leader = own(v2, elect, "/g")
+    eventually(leader.output, 20, "the v2 candidate leads")
+    own(etcdctl_command(ctx, [member]), elect, "/g")
+    eventually(lambda: "Warning: /g has two owners" in leader.output(), 20, "the warning")
 
 
 @check("commands-connect-alike", modes=("tls", "users"))

@@ -136,6 +136,26 @@ def background_processes(ctx):
         expect_equal((limited.exit_code(), is_running(*limited.words())), (0, True), f"{command} with a limit")
 
 
+@check("lock-jobs-with-daemons")
+def daemons(ctx):
+    """An agent, as `gpg` starts one, runs as long as the job's background process. It never runs beside the next holder."""
+    [member] = ctx.static_cluster(1)
+    agent = """setsid sh -c 'trap "{}" TERM; echo $$; exec sleep 100' &"""
+    # Only SIGKILL ends the first agent.
+    runs = [locked(ctx, member, COMMANDS[0], key_of(COMMANDS[0]), script=agent.format(""))]
+    runs += [locked(ctx, member, command, key_of(command), script=f"exec 3<&0; {agent.format('-')} read line <&3 &") for command in COMMANDS[1:]]
+    spared = locked(ctx, member, "ctl lock", "/spared", "--wait-background=5s", script=agent.format("-"))
+    pids = [run.wait_for_words()[0] for run in (*runs, spared)]
+    ctx.cleanups.append(lambda: [os.kill(int(pid), SIGKILL) for pid in pids if is_running(pid)])
+    script = "test -e /proc/{} || echo alone"
+    waiters = [locked(ctx, member, command, key_of(command), script=script.format(pid)) for command, pid in zip(COMMANDS, pids, strict=False)]
+    expect_equal((spared.exit_code(), list(map(is_running, pids[1:]))), (0, [True] * 3), "the agents that are spared, or still needed")
+    expect_equal([run.finish() for run in runs], [0] * 3, "the exit codes")
+    for run, pid, waiter in zip(runs, pids, waiters, strict=False):
+        expect(f"stopping the daemons that it has started: sleep ({pid})" in run.errors(), run)
+        expect_equal((waiter.exit_code(), waiter.words()), (0, ["alone"]), waiter)
+
+
 def stubborn(ctx, member, command, name, ttl, **options):
     """Starts a job outside the tool's process group, which only SIGKILL ends. It prints its process ID."""
     script = """setsid sh -c 'trap "echo TERM" TERM; echo $$; for round in 1 2 3; do sleep 30 & wait; done' 2> /dev/null"""

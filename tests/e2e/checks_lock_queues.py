@@ -14,6 +14,7 @@ from checking import check, eventually, expect, expect_equal
 from cluster import request
 from locking import COMMANDS, LOCKS, PATIENCE, Run, key_of, lock_line, locked
 from manual import blocks
+from pki import a_year_ago
 
 SKIP = ("--wait=0", "--busy-exit-code=0")
 
@@ -42,6 +43,29 @@ def cron_line(ctx):
         argv = [ctx.programs["quorate"], *line.split(), "/a", *flags, "--", "echo", "ran"]
         run = Run(ctx, argv, env={"ETCDCTL_ENDPOINTS": member.url})
         expect((run.exit_code(), run.words()) == (code, []) and "Error" in run.errors(), f"without a cluster: {run}")
+
+
+@check("lock-cron-line-with-a-stuck-job")
+def stuck_job(ctx):
+    """The machines are not silent if last year's run still has the lock."""
+    [member] = ctx.static_cluster(1)
+    flags = (*SKIP, "--at-least=10m")
+    past = {name: a_year_ago()[name] for name in ("LD_PRELOAD", "FAKETIME")} | {"FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    for first in LOCKS:
+        stuck = locked(ctx, member, first, key_of(first), *flags, env=past)
+        stuck.wait_for_words()
+        for command in LOCKS:
+            code, words, errors = try_once(ctx, member, command, key_of(first), *flags)
+            expect((code, words) == (1, []) and f"still locked by {stuck.name}" in errors, f"{command}: {code} {errors}")
+
+
+@check("lock-cron-line-with-two-spellings")
+def two_spellings(ctx):
+    """`--at-least` also binds the other API if the name is no path."""
+    [member] = ctx.static_cluster(1)
+    for number, commands in enumerate(itertools.permutations(LOCKS)):
+        results = [try_once(ctx, member, command, f"job{number}", *SKIP, "--at-least=10m") for command in commands * 2]
+        expect_equal(results, [(0, ["ran"], "")] + [(0, [], "")] * 3, commands)
 
 
 @check("lock-busy", modes=("plain", "tls", "users"))
@@ -182,7 +206,7 @@ def in_the_background(ctx):
     """A script that starts a lock without a command with `&` can release it with SIGINT, although its shell ignores that signal."""
     [member] = ctx.static_cluster(1)
     for command in COMMANDS:
-        holder = Run(ctx, ["env", "--ignore-signal=INT", *lock_line(ctx, member, command, key_of(command), "--ttl=600")])
+        holder = Run(ctx, ["env", "--ignore-signal=INT", *lock_line(ctx, member, command, key_of(command), "--ttl=600")[:-1]])
         holder.wait_for_words()
         holder.signal_main(signal.SIGINT)
         expect_equal(holder.exit_code(), 0, f"the exit code of {holder}")

@@ -27,7 +27,7 @@ NOT_RUN = {
     "quorate v2 elect": "The checks `elect-*` run this command.",
     "quorate ctl member promote": "The check `healing-operator` runs this command.",
     "etcdctl --user root role add guest": "The check `v3-erlang-with-a-password` adds this role.",
-    "Warning: backup has two owners": "The check `commands-of-both-apis-share-a-lock` expects this warning.",
+    "Warning: /locks/backup has two owners": "The check `commands-of-both-apis-share-a-lock` expects this warning.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
     "quorate ctl put": "The checks `ctl-*` compare these commands with those of etcdctl.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",

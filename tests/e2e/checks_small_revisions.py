@@ -69,9 +69,8 @@ def edition(ctx):
 
     restored = ctx.member("restored", *ctx.urls(), program=programs / "etcd")
     done = run(ctx, programs / "etcdutl", "snapshot", "restore", ctx.dir / "db", "--data-dir", restored.data)
-    expect("clients may have seen higher ones" in done.stderr, f"etcdutl does not name the risk: {done.stderr}")
-    ctx.wait_healthy([restored.start()])
-    expect_equal(numbers(restored), (before[0] + 1, before[1] + STEP), "the numbers after etcdutl")
+    expect("clients may have seen higher numbers" in done.stderr, f"etcdutl does not name the risk: {done.stderr}")
+    expect_small_step(ctx, restored.start(), before, "etcdutl")
 
 
 @check("small-revisions-after-a-jump", timeout=180)

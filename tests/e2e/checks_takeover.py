@@ -389,7 +389,8 @@ def restored(ctx):
         for member in members:
             now, found = everything(member)
             expect_equal((found, len(roster(member))), (pairs, size), f"the keys and members after {tool}")
-            expect(int(now["revision"]) - revision in ((1000, 1001) if size > 1 else (0, 1)), f"{now} after revision {revision}")
+            step = 1000 if size > 1 else 0 if len(tool) == 1 else 10_000_000
+            expect(int(now["revision"]) - revision in (step, step + 1), f"{now} after revision {revision}")
         # A watch must not skip the deletion of the last revision silently.
         watch = ctx.run("timeout", 3, v3_directory() / "etcdctl", "--endpoints", members[0].url, "watch", "/k/7", "--rev", revision)
         has_history = size == 1 and len(tool) == 1

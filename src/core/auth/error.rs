@@ -27,6 +27,8 @@ pub enum AuthError {
     UserExists(String),
     #[error("auth: Cannot create user {0} with an empty password")]
     EmptyPassword(String),
+    #[error("auth: the user {0} has no password; to give it one, delete the user and add it again")]
+    NoPasswordUser(String),
     #[error("auth: Granting duplicate role {role} for user {user}")]
     RoleGranted { role: String, user: String },
     #[error("auth: Revoking ungranted role {role} for user {user}")]

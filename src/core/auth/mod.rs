@@ -27,7 +27,7 @@ pub use rights::Access;
 pub use roles::{Grant, Pattern, Permissions, Role};
 pub use table::{Size, Table};
 pub use tokens::{TokenChange, TokenHash, Tokens};
-pub use users::{User, check_password};
+pub use users::{UNKNOWN_HASH, User, check_password};
 
 use crate::strict::Strict as _;
 

@@ -34,11 +34,26 @@ pub fn check_password(password: &str) -> Result<(), AuthError> {
     Err(AuthError::PasswordLength)
 }
 
+/// Stands for a hash that was left out. No password matches it. Unlike an empty hash, it can be replaced.
+pub const UNKNOWN_HASH: &str = "*";
+
 impl Auth {
     /// Returns the hash of a user's password. Tokens and watches end when it changes.
     #[must_use]
     pub fn password(&self, name: &str) -> Option<&str> {
         self.users.get(name).map(|user| user.password.as_str())
+    }
+
+    /// Checks that the password of a user can be changed.
+    ///
+    /// # Errors
+    /// The user does not exist, or was created to log in only with a certificate.
+    pub fn check_has_password(&self, name: &str) -> Result<(), AuthError> {
+        match self.password(name) {
+            None => Err(AuthError::NoUser(name.to_owned())),
+            Some("") => Err(AuthError::NoPasswordUser(name.to_owned())),
+            Some(_) => Ok(()),
+        }
     }
 
     /// Returns a user. `root` always has the role `root`.

@@ -170,6 +170,12 @@ impl Lock {
         self.leadership.is_held()
     }
 
+    /// The key exists at least until this time, unless somebody deletes it. `None` if the lock is lost.
+    #[cfg(feature = "server")]
+    pub(crate) fn valid_until(&self) -> Option<BootTime> {
+        *self.leadership.valid_until.borrow()
+    }
+
     /// Waits until this process must stop acting as the owner; see [`Leadership::lost`].
     ///
     /// To outlast a frozen member elsewhere, the TTL must exceed three times the

@@ -207,6 +207,9 @@ async fn put_user(
             let user = auth.create_user(name, password.clone(), body.roles.clone())?;
             return Ok((if has_roles { StatusCode::OK } else { StatusCode::CREATED }, user));
         }
+        if password.is_some() {
+            auth.check_has_password(name)?;
+        }
         Ok((StatusCode::OK, auth.update_user(name, password.clone(), &grant, &revoke)?))
     })
     .await
@@ -270,6 +273,7 @@ fn status(error: &AuthError) -> StatusCode {
         | AuthError::NoRole(_)
         | AuthError::NoRoleToDelete(_) => StatusCode::NOT_FOUND,
         AuthError::EmptyPassword(_)
+        | AuthError::NoPasswordUser(_)
         | AuthError::UserUnchanged
         | AuthError::RoleUnchanged
         | AuthError::PasswordLength

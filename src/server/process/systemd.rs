@@ -3,6 +3,8 @@
 use crate::fleet::{Machine, MemberStart, Readiness, StartSignal};
 use crate::member::{Member, Status, Summary, Traffic};
 use crate::system::abstract_socket;
+use rustix::time::{ClockId, clock_gettime};
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io;
@@ -39,7 +41,10 @@ pub(super) struct Systemd {
     socket: Option<OsString>,
     /// The value of `WatchdogSec=` in the unit.
     watchdog: Option<Duration>,
+    /// The last status that was delivered.
     status: String,
+    /// Whether `READY=1` was delivered since the start or the last reload.
+    is_ready_known: Cell<bool>,
     started: Instant,
     signal: StartSignal,
     /// The member replaces an etcd. A playbook must not take it for a working one while it waits.
@@ -54,9 +59,10 @@ impl Systemd {
     fn new(socket: Option<OsString>, watchdog_usec: &str) -> Self {
         let watchdog = watchdog_usec.parse().ok().filter(|&usec| usec > 0).map(Duration::from_micros);
         Self {
-            socket,
+            socket: socket.filter(|socket| !socket.is_empty()),
             watchdog,
             status: String::new(),
+            is_ready_known: Cell::new(false),
             started: Instant::now(),
             signal: StartSignal::default(),
             takes_over: false,
@@ -83,20 +89,23 @@ impl Systemd {
         if !self.signal.is_given() {
             let is_needed = self.takes_over && readiness == Readiness::Alone;
             self.signal.update(self.started.elapsed(), if is_needed { Readiness::Needed } else { readiness });
-            if self.signal.is_given() {
-                message.push_str("READY=1\n");
-            } else {
-                let _ = writeln!(message, "EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros());
-            }
+        }
+        if !self.signal.is_given() {
+            let _ = writeln!(message, "EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros());
+        } else if !self.is_ready_known.get() {
+            message.push_str("READY=1\n");
         }
         if self.status != status {
-            status.clone_into(&mut self.status);
             let _ = writeln!(message, "STATUS={}", status.replace('\n', " "));
         }
         if self.watchdog.is_some() && core_delay < CORE_DELAY_MAX {
             message.push_str("WATCHDOG=1\n");
         }
-        self.send(&message);
+        // Otherwise, the next update repeats the message.
+        if self.send(&message) {
+            status.clone_into(&mut self.status);
+            self.is_ready_known.set(self.signal.is_given());
+        }
     }
 
     /// Runs `reload`. Meanwhile, systemd shows the unit as reloading.
@@ -104,11 +113,13 @@ impl Systemd {
         // Otherwise, the READY at the end would be the first one.
         let is_ready = self.signal.is_given();
         if is_ready {
-            self.send("RELOADING=1\n");
+            // With `Type=notify-reload`, systemd ignores the message unless this time is after its signal.
+            let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+            self.send(&format!("RELOADING=1\nMONOTONIC_USEC={}\n", now.as_micros()));
         }
         reload();
         if is_ready {
-            self.send("READY=1\n");
+            self.is_ready_known.set(self.send("READY=1\n"));
         }
     }
 
@@ -116,11 +127,10 @@ impl Systemd {
         self.send("STOPPING=1\nSTATUS=stopping\n");
     }
 
-    fn send(&self, message: &str) {
-        let Some(socket) = self.socket.as_ref().filter(|_| !message.is_empty()) else { return };
-        if let Err(error) = send(socket, message) {
-            tracing::warn!(%error, "could not notify systemd");
-        }
+    /// Returns whether the message was delivered.
+    fn send(&self, message: &str) -> bool {
+        let Some(socket) = self.socket.as_ref().filter(|_| !message.is_empty()) else { return false };
+        send(socket, message).inspect_err(|error| tracing::warn!(%error, "could not notify systemd")).is_ok()
     }
 }
 
@@ -244,7 +254,7 @@ mod tests {
         assert_eq!(manager.received(), "");
         systemd.update("", Readiness::Ready, IDLE);
         assert_eq!(manager.received(), "READY=1 WATCHDOG=1");
-        systemd.reload(|| assert_eq!(manager.received(), "RELOADING=1"));
+        systemd.reload(|| assert!(manager.received().starts_with("RELOADING=1 MONOTONIC_USEC=")));
         assert_eq!(manager.received(), "READY=1");
     }
 

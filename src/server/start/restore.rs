@@ -339,8 +339,7 @@ fn found_cluster(
             Renumbering::IndexAndRevision
         }
         Numbers::Bumped(bump) => {
-            // A watch may begin at the present revision, and would miss its events, which a backup lacks.
-            state.store.skip_revisions(bump.max(1));
+            state.store.skip_revisions(bump);
             Renumbering::Index
         }
         Numbers::Lowered => Renumbering::IndexAndRevision,

@@ -8,7 +8,7 @@
 //! | a symbolic link | keeps the link, and writes to its target | opens its target |
 //! | `-`, or an open descriptor such as `/dev/stdout` | writes to the descriptor | as for what is open there |
 //! | a pipe or a character device | writes to it | opens it for [`Access::Stream`] |
-//! | a terminal, a block device, a directory | fails | fails for [`Access::Seek`] |
+//! | a terminal, a block device, a directory, a closed descriptor | fails | fails for [`Access::Seek`] |
 
 mod output;
 mod target;

@@ -2,6 +2,7 @@
 
 use super::target::{Target, directory_of, open_descriptor, open_stream, resolve};
 use crate::system::{create_unnamed, link_unnamed, sync_file_system};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Seek as _, Write};
@@ -99,14 +100,26 @@ impl OutputFile {
         match File::open(directory) {
             // The user may write to this directory, but not read it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => sync_file_system(&file),
-            directory => directory?.sync_all(),
+            directory => match directory?.sync_all() {
+                // This file system cannot sync directories, so the name is as durable as it gets.
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => Ok(()),
+                synced => synced,
+            },
         }
     }
 }
 
 impl Write for OutputFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes)
+        loop {
+            match self.file.write(bytes) {
+                // An inherited pipe may be non-blocking. Its other users rely on that mode, so it stays.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], None)?;
+                }
+                written => return written,
+            }
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -135,7 +135,19 @@ pub(super) fn open_descriptor(number: i32, path: &Path) -> io::Result<File> {
             Err(_) => return open_stream(path),
         },
     };
+    if matches!(number, 1 | 2) && was_closed(&file)? {
+        return Err(io::Error::other("the descriptor is closed; to discard the data, name /dev/null"));
+    }
     unless_terminal(file)
+}
+
+/// Before `main`, Rust opens `/dev/null` in place of a closed standard descriptor. Unlike a shell's `>`, it
+/// opens it for reading too.
+fn was_closed(file: &File) -> io::Result<bool> {
+    let found = file.metadata()?;
+    let is_null = found.file_type().is_char_device()
+        && Path::new("/dev/null").metadata().is_ok_and(|null| null.rdev() == found.rdev());
+    Ok(is_null && rustix::fs::fcntl_getfl(file)?.contains(OFlags::RDWR))
 }
 
 /// Whether this process has opened the descriptor for itself. An inherited one never closes on `exec`.

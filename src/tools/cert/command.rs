@@ -2,6 +2,7 @@
 
 use super::directory::{CertDirectory, ENVIRONMENT_FILE, Issued, SETTINGS, setting};
 use super::error::CertError;
+use super::files;
 use super::names::{self, AUTHORITIES, Member};
 use super::records::{Record, Usage};
 use crate::tools::tool::{Failure, Tool, print};
@@ -34,6 +35,8 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Print a new secret for -cluster-secret-file. With it, the members need no certificates.
+    ///
+    /// If the output is a file, only its owner and its group can read it afterwards.
     Secret,
     /// Create member certificates. The first run also creates the CAs that sign them.
     ///
@@ -87,6 +90,10 @@ impl Validity {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
+        if matches!(self.action, Action::Secret) {
+            let advice = "cannot hide the output file from other users";
+            files::hide_stdout().map_err(|error| format!("{advice}: {error}"))?;
+        }
         Ok(print(&execute(&self)?)?)
     }
 }

@@ -3,9 +3,10 @@
 use super::error::CertError;
 use crate::system::named_file::{self, Access, IfExists, PRIVATE};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
 /// Creates a directory that only this user can read, and its parents. Succeeds if it exists.
@@ -25,6 +26,18 @@ pub(super) fn open_key(path: &Path) -> Result<KeyPair, CertError> {
         }
         Err(error) => Err(CertError::io(path, error)),
     }
+}
+
+/// If standard output is a file, takes all permissions from other users, and write permission from the group.
+pub(super) fn hide_stdout() -> io::Result<()> {
+    const ALLOWED: u32 = 0o640;
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let found = file.metadata()?;
+    let mode = found.permissions().mode() & 0o777;
+    if found.is_file() && mode & !ALLOWED != 0 {
+        file.set_permissions(Permissions::from_mode(mode & ALLOWED))?;
+    }
+    Ok(())
 }
 
 /// Writes a file that is not secret. A crash leaves either the old file or the new one.

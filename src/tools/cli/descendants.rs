@@ -133,6 +133,12 @@ pub(super) fn own_group() -> Option<Pid> {
     Pid::from_raw(table.entry(table.own)?.group)
 }
 
+/// Like [`own_group`].
+pub(super) fn own_session() -> Option<Pid> {
+    let table = Table::open()?;
+    Pid::from_raw(table.entry(table.own)?.session)
+}
+
 /// A running descendant.
 pub(super) struct Process {
     pub(super) pid: Pid,
@@ -162,6 +168,14 @@ impl Process {
             Some(entry) => Pid::from_raw(entry.group) == group,
             // `getpgid` of rustix cannot return a group outside the namespace. Most processes stay in theirs.
             None => group.is_none() || process::getpgid(Some(self.pid)).ok() == group,
+        }
+    }
+
+    /// Like [`Self::is_in_group`].
+    pub(super) fn is_in_session(&self, session: Option<Pid>) -> bool {
+        match &self.entry {
+            Some(entry) => Pid::from_raw(entry.session) == session,
+            None => session.is_none() || process::getsid(Some(self.pid)).ok() == session,
         }
     }
 

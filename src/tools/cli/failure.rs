@@ -25,14 +25,6 @@ pub(crate) fn print_warning(text: &str) {
     print_stderr(crate::text::printable(&format!("Warning: {text}")));
 }
 
-/// Warns about arguments that a command ignores, as etcd's tool does silently. They may be a mistyped flag.
-pub(crate) fn warn_of_ignored(args: impl Iterator<Item = impl AsRef<[u8]>>) {
-    let args: Vec<String> = args.map(|arg| format!("{:?}", String::from_utf8_lossy(arg.as_ref()))).collect();
-    if !args.is_empty() {
-        print_warning(&format!("ignoring extra arguments: {}", args.join(" ")));
-    }
-}
-
 /// The exit code and the text on stderr of a failed command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {

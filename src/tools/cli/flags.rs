@@ -5,7 +5,7 @@
 //! - A command's flags may be before, between and after its arguments. Global flags must be before
 //!   the command.
 //! - An unknown flag before the first argument is an error. After the first argument, it is another
-//!   argument: `set /key -v` stores `-v`.
+//!   argument, because it may belong to a program. The caller refuses it otherwise.
 //! - Everything after `--` is an argument.
 //! - If a flag is repeated, its last value is used, except for lists.
 //!
@@ -216,13 +216,24 @@ fn parse(flags: &[Flag], words: &[String], interspersed: bool) -> Result<Parsed,
     Ok(parsed)
 }
 
+/// Whether a word has the form of a flag. Values such as `-5` and `-----BEGIN` do not.
+pub(crate) fn looks_like_flag(word: &str) -> bool {
+    let body = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).unwrap_or_default();
+    let name = body.split('=').next().unwrap_or_default();
+    name.starts_with(|c: char| c.is_ascii_alphabetic()) && !name.contains(char::is_whitespace)
+}
+
+pub(crate) fn is_false(text: &str) -> bool {
+    matches!(text, "0" | "f" | "F" | "false" | "FALSE" | "False")
+}
+
 fn convert(kind: Kind, name: &str, text: &str) -> Result<Value, String> {
     match kind {
         Kind::Text => Ok(Value::Text(text.to_owned())),
         Kind::List => Ok(Value::List(vec![text.to_owned()])),
         Kind::Bool => match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Value::Bool(true)),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Value::Bool(false)),
+            _ if is_false(text) => Ok(Value::Bool(false)),
             _ => Err(format!("invalid boolean value {text:?} for -{name}: parse error")),
         },
         Kind::Int | Kind::Seconds => parse_int(text)

@@ -1,23 +1,31 @@
-//! Asks for passwords.
+//! Asks for passwords, and refuses those that were emptied or cut by accident.
 
 use super::failure::{BAD_ARGS, Failure};
 use std::fs::File;
-use std::io::{self, BufRead, IsTerminal as _, Write as _};
+use std::io::{self, BufRead, IsTerminal as _, Write};
+use std::sync::mpsc;
+use std::time::Duration;
 
 /// Upper bound of a line with a password, in bytes. An input without line ends must not fill the memory.
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
-/// Splits `USER:PASSWORD`. Asks for the password if it is missing.
-pub(crate) fn split(text: &str, prompt: &str) -> Result<(String, String), Failure> {
-    match text.split_once(':') {
-        Some((user, password)) => Ok((user.to_owned(), password.to_owned())),
-        None => Ok((text.to_owned(), ask(prompt)?)),
-    }
+/// How long the tool waits for the end of stdin after a new password. A program may keep its pipe open.
+const NEXT_LINE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Editors on Windows write this character at the start of a file.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Reads a password from stdin. On a terminal, it is not visible. As in etcd's tool, the prompt is on stdout.
+pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
+    ask_on(io::stdout(), prompt)
 }
 
-/// Reads a password from stdin. On a terminal, it is not visible.
-pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
-    let mut out = io::stdout();
+/// Like [`ask`], but only a person gets a prompt. It is on stderr, because stdout may be data.
+pub(crate) fn ask_for_login() -> Result<String, Failure> {
+    if io::stdin().is_terminal() { ask_on(io::stderr(), "Password: ") } else { ask_on(io::sink(), "") }
+}
+
+fn ask_on(mut out: impl Write, prompt: &str) -> Result<String, Failure> {
     write!(out, "{prompt}")?;
     out.flush()?;
     let password = if io::stdin().is_terminal() { read_hidden() } else { read_line(io::stdin().lock()) };
@@ -25,15 +33,39 @@ pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
     password.map_err(|error| Failure::plain(BAD_ARGS, format_args!("cannot read the password: {error}")))
 }
 
-/// Asks on stderr, because stdout may be data. Without a terminal, the password is empty.
-pub(crate) fn ask_person() -> String {
-    if !io::stdin().is_terminal() {
-        return String::new();
+/// Fails for half a login, with which the command would run as a guest or as the user of a certificate.
+pub(crate) fn check_login(user: &str, password: &str) -> Result<(), String> {
+    match (user, password) {
+        ("", "") => Ok(()),
+        ("", _) => Err("the login has a password, but no user".to_owned()),
+        (_, "") => Err(format!("the login has no password for the user {user}")),
+        _ => Ok(()),
     }
-    eprint!("Password: ");
-    let password = read_hidden().unwrap_or_default();
-    eprintln!();
-    password
+}
+
+/// Fails for a new password that is empty, or that has parts of the file from which a shell has read it.
+pub(crate) fn check_new(password: &str) -> Result<(), &'static str> {
+    if password.is_empty() {
+        Err("empty password")
+    } else if password.ends_with('\r') || password.starts_with(BYTE_ORDER_MARK) {
+        Err("the password has a carriage return or a byte order mark; pass its file on stdin instead")
+    } else {
+        Ok(())
+    }
+}
+
+/// Fails if a pipe or a file goes on after a new password, except with its confirmation.
+pub(crate) fn check_end_of_input(password: &str) -> Result<(), &'static str> {
+    if io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let (sender, receiver) = mpsc::channel();
+    _ = std::thread::Builder::new().spawn(move || sender.send(read_line(io::stdin().lock()).ok()));
+    match receiver.recv_timeout(NEXT_LINE_TIMEOUT) {
+        Ok(Some(line)) if line.is_empty() || line == password => Ok(()),
+        Ok(_) => Err("a password has one line, but stdin has more"),
+        Err(_) => Ok(()),
+    }
 }
 
 fn read_hidden() -> io::Result<String> {
@@ -44,13 +76,18 @@ fn read_hidden() -> io::Result<String> {
     )
 }
 
-/// Reads a line without its LF or CRLF. `rpassword` would also drop the tabs in it.
+/// Reads a line without a byte order mark, and without its LF or CRLF. `rpassword` would also drop the tabs in it.
 pub(crate) fn read_line(input: impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     if input.take(LINE_BYTES_MAX + 1).read_line(&mut line)? as u64 > LINE_BYTES_MAX {
         return Err(io::Error::other(format!("it has more than {LINE_BYTES_MAX} bytes")));
     }
-    let line = line.strip_suffix('\n').unwrap_or(&line);
+    // UTF-16 without a byte order mark is valid UTF-8.
+    if line.contains('\0') {
+        return Err(io::Error::other("it contains a NUL byte; save it as UTF-8"));
+    }
+    let line = line.trim_start_matches(BYTE_ORDER_MARK);
+    let line = line.strip_suffix('\n').unwrap_or(line);
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Entry {
     pub(super) pid: i32,
     /// In the namespace of this process; 0 if the leader of the group is outside.
     pub(super) group: i32,
+    /// Like `group`.
+    pub(super) session: i32,
     pub(super) start_time: u64,
     pub(super) handled_signals: u64,
 }
@@ -59,10 +61,10 @@ impl Table {
         // With the numbers of proc(5).
         let field = |number: usize| fields.get(number - 3).copied();
         let inner = |name| status_numbers(id, name)?.get(self.depth).copied();
-        let (pid, group) = if self.has_own_ids() {
-            (id, field(5)?.parse().ok()?)
+        let (pid, group, session) = if self.has_own_ids() {
+            (id, field(5)?.parse().ok()?, field(6)?.parse().ok()?)
         } else {
-            (inner("NSpid:")?, inner("NSpgid:")?)
+            (inner("NSpid:")?, inner("NSpgid:")?, inner("NSsid:")?)
         };
         Some(Entry {
             id,
@@ -72,6 +74,7 @@ impl Table {
             has_ended: field(3)? == "Z" && field(20)? == "1",
             pid,
             group,
+            session,
             start_time: field(22)?.parse().ok()?,
             handled_signals: field(34)?.parse().ok()?,
         })

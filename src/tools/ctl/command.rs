@@ -32,7 +32,7 @@ pub(super) struct Command {
     pub(super) summary: &'static str,
     /// The end of the help.
     pub(super) notes: &'static str,
-    /// The allowed numbers of arguments. Like etcd's tool, some commands ignore further ones.
+    /// The allowed numbers of arguments.
     pub(super) counts: RangeInclusive<usize>,
     /// The flags of a group also apply to its commands, and have variables.
     pub(super) flags: &'static [Flag],
@@ -69,14 +69,6 @@ impl Command {
         Self { notes, ..self }
     }
 
-    /// How many arguments the command uses at most. Its usage has a word for each.
-    pub(super) fn used_args(&self) -> usize {
-        match *self.counts.end() {
-            MANY if !self.usage.contains("...") => self.usage.matches(' ').count(),
-            most => most,
-        }
-    }
-
     pub(super) fn name(&self) -> &'static str {
         self.usage.split(' ').next().unwrap_or_default()
     }
@@ -105,8 +97,8 @@ impl Context<'_> {
 
     fn connect(&self, is_lasting: bool) -> LocalBoxFuture<'_, Result<Cluster>> {
         Box::pin(async move {
-            let settings = Rc::new(Settings::new(&self.line)?);
             let names = settings::endpoint_names(&self.line, self.defaults).await?;
+            let settings = Rc::new(Settings::new(&self.line, &names)?);
             let cluster = Cluster::new(settings, &names, is_lasting)?;
             // A silent name server would use up the default timeout. A timeout of the user includes the lookup.
             if cluster.settings.command_timeout.is_none() {

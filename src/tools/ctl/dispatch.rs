@@ -7,7 +7,7 @@ use super::help;
 use super::line::Line;
 use super::printer::Printer;
 use super::settings::{Defaults, GLOBAL_FLAGS, read_variables};
-use crate::tools::cli::failure::{print_stderr, warn_of_ignored};
+use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::{Flag, Kind};
 use std::ffi::OsString;
 
@@ -123,6 +123,8 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
     let names: Vec<&str> = [program].into_iter().chain(found.path[1..].iter().map(|it| it.name())).collect();
     let (name, command) = (names.join(" "), found.command());
     let with_advice = |error: Error| Error { text: format!("{}\nSee '{name} --help'.", error.text), ..error };
+    let arguments = command.usage.trim_start_matches(command.name());
+    let wrong_count = || Error::bad_args(format_args!("wrong number of arguments; usage: {name}{arguments}"));
 
     let mut line = Line::parse(&found.flags(), &found.words).map_err(with_advice)?;
     let run = match (&command.action, line.args.first()) {
@@ -130,15 +132,14 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
             let text = format!("unknown command \"{}\" for \"{name}\"", word.escape_ascii());
             return Err(with_advice(Error::new(FAILED, text)));
         }
+        (Action::Completion, Some(_)) if line.args.len() > 1 => return Err(wrong_count()),
         (Action::Completion, Some(shell)) => return help::print_completion(&String::from_utf8_lossy(shell)),
         (Action::Run(run), _) if !found.wants_help && !line.flags.bool("help") => run,
         _ => return help::print(&name, &found.path),
     };
     if !command.counts.contains(&line.args.len()) {
-        let arguments = command.usage.trim_start_matches(command.name());
-        return Err(Error::bad_args(format_args!("wrong number of arguments; usage: {name}{arguments}")));
+        return Err(wrong_count());
     }
-    warn_of_ignored(line.args.iter().skip(command.used_args()));
     read_variables(&mut line.flags, GLOBAL_FLAGS)?;
     if let [_, group, _] = found.path[..] {
         read_variables(&mut line.flags, group.flags)?;

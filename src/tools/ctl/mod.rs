@@ -20,12 +20,12 @@ mod printer;
 mod settings;
 
 use crate::tools::cli::failure::print_stderr;
-use settings::Defaults;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 pub(super) use dispatch::{Recognized, recognize};
 pub(crate) use help::command;
+pub(super) use settings::Defaults;
 
 /// Runs one command line, given without the program's name. `args` must be the last arguments of the
 /// process, because the help takes the name of the tool from those before them.
@@ -33,16 +33,7 @@ pub(crate) use help::command;
 /// Reads the process's environment and writes to its stdout and stderr. This function is neither
 /// generic nor async, because the program would then compile the whole tool again.
 #[inline(never)]
-pub(crate) fn run(args: Vec<OsString>, default_endpoint: &str) -> ExitCode {
-    start(args, Defaults { endpoints: default_endpoint, is_v2_tool: false })
-}
-
-/// Runs a command line that was given to the v2 tool. It reaches the same cluster as that tool.
-pub(super) fn run_for_v2(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
-    start(args, Defaults { endpoints: default_endpoints, is_v2_tool: true })
-}
-
-fn start(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {
+pub(super) fn run(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {
     if let Some(line) = dispatch::offline_line(&args) {
         return super::utl::run(line);
     }

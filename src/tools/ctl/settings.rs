@@ -3,14 +3,17 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::line::Line;
 use crate::discovery::dns;
-use crate::text::user_input;
+use crate::text::{mask_password, user_input};
 use crate::tls::{ClientFiles, ClientTls, TlsError};
 use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use crate::tools::cli::password;
-use crate::tools::connection::{LOCAL_TLS_ENDPOINTS, other_spellings, variable};
+use crate::tools::connection::{
+    DEFAULT_ENDPOINT, LOCAL_ENDPOINTS, LOCAL_TLS_ENDPOINTS, local_endpoint, other_spellings, variable,
+};
 use crate::v2_client::go_text;
 use crate::v3_client::{Credentials, Endpoint};
+use reqwest::Url;
 use std::time::Duration;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,11 +52,18 @@ const fn duration(names: &'static [&'static str], help: &'static str) -> Flag {
 
 /// What depends on the program that runs the tool.
 #[derive(Clone, Copy)]
-pub(super) struct Defaults<'a> {
+pub(in crate::tools) struct Defaults<'a> {
     /// Separated by commas. They may belong to several clusters, so only one is used.
-    pub(super) endpoints: &'a str,
+    pub(in crate::tools) endpoints: &'a str,
     /// Whether other command lines of the program use the v2 API.
-    pub(super) is_v2_tool: bool,
+    pub(in crate::tools) is_v2_tool: bool,
+    pub(in crate::tools) is_edition: bool,
+}
+
+impl<'a> Defaults<'a> {
+    pub(in crate::tools) const fn at(endpoints: &'a str) -> Self {
+        Self { endpoints, is_v2_tool: false, is_edition: false }
+    }
 }
 
 /// Sets the flags that were not given from their variables.
@@ -87,16 +97,18 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Reads the certificates, and asks for the password if it is missing.
-    pub(super) fn new(line: &Line) -> Result<Self> {
+    pub(super) fn new(line: &Line, endpoints: &[String]) -> Result<Self> {
         let bytes = |name| usize::try_from(line.flags.int(name)).ok().filter(|bytes| *bytes > 0);
         let has_files = ["cacert", "cert"].iter().any(|name| line.flags.has(name));
+        let prefers_tls = has_files
+            || certified_domain(line).is_some()
+            || line.flags.bool("insecure-skip-tls-verify")
+            || line.flags.optional_bool("insecure-transport") == Some(false);
+        let urls: Vec<Url> = endpoints.iter().map(|name| url(name, prefers_tls)).collect::<Result<_>>()?;
         Ok(Self {
             tls: tls(line)?,
-            prefers_tls: has_files
-                || certified_domain(line).is_some()
-                || line.flags.bool("insecure-skip-tls-verify")
-                || line.flags.optional_bool("insecure-transport") == Some(false),
-            login: login(line)?,
+            prefers_tls,
+            login: login(line, &urls)?,
             dial_timeout: line.flags.duration("dial-timeout").unwrap_or(DIAL_TIMEOUT),
             command_timeout: line.flags.duration("command-timeout"),
             request_bytes_max: bytes("max-request-bytes").unwrap_or(REQUEST_BYTES_MAX),
@@ -106,10 +118,14 @@ impl Settings {
     }
 
     pub(super) fn endpoint(&self, name: &str) -> Result<Endpoint> {
-        let shown = crate::text::mask_password(name);
-        let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {shown:?}: {reason}"));
-        Ok(Endpoint { url: user_input::endpoint(name, self.prefers_tls).map_err(invalid)?, name: shown })
+        Ok(Endpoint { url: url(name, self.prefers_tls)?, name: mask_password(name) })
     }
+}
+
+fn url(name: &str, prefers_tls: bool) -> Result<Url> {
+    let invalid =
+        |reason| Error::bad_args(format_args!("invalid endpoint {:?}: {reason}", mask_password(name)));
+    user_input::endpoint(name, prefers_tls).map_err(invalid)
 }
 
 /// The name that certificates must have, because a forged SRV record could name any host.
@@ -144,20 +160,26 @@ fn tls(line: &Line) -> Result<ClientTls> {
     Ok(tls)
 }
 
-fn login(line: &Line) -> Result<Credentials> {
+fn login(line: &Line, endpoints: &[Url]) -> Result<Credentials> {
     let (name, password) = match (line.option("auth-jwt-token"), line.option("user"), line.option("password"))
     {
-        ("", "", _) => return Ok(Credentials::None),
-        ("", user, "") => password::split(user, "Password: ")?,
+        ("", "", password) => match user_input::login(endpoints, endpoints) {
+            Some((name, in_url)) if in_url.is_empty() => (name, password.to_owned()),
+            login => login.unwrap_or_default(),
+        },
+        ("", user, "") => match user.split_once(':') {
+            Some((name, password)) => (name.to_owned(), password.to_owned()),
+            None => (user.to_owned(), password::ask_for_login()?),
+        },
         ("", user, password) => (user.to_owned(), password.to_owned()),
         (token, ..) => return Ok(Credentials::Token(token.to_owned())),
     };
-    // As in etcd's client. The member may then take the user from the certificate.
-    Ok(if name.is_empty() || password.is_empty() {
-        Credentials::None
-    } else {
-        Credentials::Password { name, password }
-    })
+    // A script may pass `--user "$NAME:$PASSWORD"` also if it has no user.
+    if name.is_empty() && password.is_empty() {
+        return Ok(Credentials::None);
+    }
+    password::check_login(&name, &password).map_err(Error::bad_args)?;
+    Ok(Credentials::Password { name, password })
 }
 
 /// Returns the endpoints in DNS, or else those of the user, or else a default one.
@@ -167,7 +189,12 @@ pub(super) async fn endpoint_names(line: &Line, defaults: Defaults<'_>) -> Resul
         return Ok(discovered);
     }
     if !line.flags.has("endpoints") {
-        return Ok(vec![default_endpoint(defaults.endpoints).await.to_owned()]);
+        let endpoint = match (line.option("discovery-srv"), defaults.endpoints) {
+            ("", LOCAL_ENDPOINTS) => local_endpoint().await.unwrap_or(DEFAULT_ENDPOINT),
+            ("", list) => default_endpoint(list).await,
+            (domain, _) => return Err(Error::new(FAILED, format_args!("{domain} names no usable endpoint"))),
+        };
+        return Ok(vec![endpoint.to_owned()]);
     }
     let list = line.flags.list("endpoints").join(",");
     if list == LOCAL_TLS_ENDPOINTS {

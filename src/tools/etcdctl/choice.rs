@@ -2,30 +2,43 @@
 //!
 //! A command line that the v2 tool accepts stays there, even if the v3 tool accepts it too.
 
-use crate::tools::cli::flags::{parse_command, parse_global};
+use crate::tools::cli::flags::{looks_like_flag, parse_command, parse_global};
 use crate::tools::ctl::{Recognized, recognize};
 use crate::tools::v2::command::{Action, Command};
 use crate::tools::v2::commands::COMMANDS;
-use crate::tools::v2::connect::GLOBAL_FLAGS;
+use crate::tools::v2::connect::{GLOBAL_FLAGS, all_spellings};
 use std::ffi::OsString;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Api {
     V2,
     V3,
-    /// The line has this flag of the v3 tool after an argument, where the v2 tool has always ignored it.
-    V2Ignoring(String),
-    /// `get KEY --prefix`. It has always printed the value of `KEY`, if there is one.
-    V3UnlessFound(String),
+}
+
+fn texts(words: &[OsString]) -> Vec<String> {
+    words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+/// Whether only the v2 tool has the command of this line, such as `set` or `role remove`.
+pub(super) fn has_command_of_v2(words: &[OsString]) -> bool {
+    let Ok(globals) = parse_global(&all_spellings(), &texts(words)) else { return false };
+    let length =
+        match COMMANDS.iter().find(|command| globals.args.first().is_some_and(|it| it == command.name)) {
+            Some(Command { action: Action::Group(_), .. }) => 2,
+            Some(_) => 1,
+            None => return false,
+        };
+    let names: Vec<OsString> = globals.args.iter().take(length).map(OsString::from).collect();
+    recognize(&names) == Recognized::Nothing
 }
 
 pub(super) fn choose(words: &[OsString]) -> Api {
-    let args: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let if_valid = |api| if recognize(words) == Recognized::All { api } else { Api::V2 };
+    let args = texts(words);
+    let if_valid = || if recognize(words) == Recognized::All { Api::V3 } else { Api::V2 };
     let if_known = || if recognize(words) == Recognized::Nothing { Api::V2 } else { Api::V3 };
     let find = |commands: &'static [Command], name: &str| commands.iter().find(|it| it.name == name);
 
-    let Ok(globals) = parse_global(GLOBAL_FLAGS, &args) else { return if_valid(Api::V3) };
+    let Ok(globals) = parse_global(GLOBAL_FLAGS, &args) else { return if_valid() };
     let (name, mut rest) = match globals.args.as_slice() {
         _ if globals.help || globals.bool("version") => return Api::V2,
         [help, topic, ..] if help == "help" && find(COMMANDS, topic).is_none() => return if_known(),
@@ -35,29 +48,21 @@ pub(super) fn choose(words: &[OsString]) -> Api {
     let Some(mut command) = find(COMMANDS, name) else { return if_known() };
     if let (Action::Group(commands), [name, after @ ..]) = (&command.action, rest) {
         match (parse_global(command.flags, rest), find(commands, name)) {
-            (Err(_), _) => return if_valid(Api::V3),
+            (Err(_), _) => return if_valid(),
             (Ok(group), _) if group.help => return Api::V2,
             (Ok(_), None) => return if_known(),
             (Ok(_), Some(found)) => (command, rest) = (found, after),
         }
     }
-    let Ok(parsed) = parse_command(command.flags, rest) else { return if_valid(Api::V3) };
+    let Ok(parsed) = parse_command(command.flags, rest) else { return if_valid() };
     let before_dashes = &parsed.args[..parsed.args_before_dashes.unwrap_or(parsed.args.len())];
-    let flags: Vec<&String> =
-        before_dashes.iter().filter(|arg| arg.len() > 1 && arg.starts_with('-')).collect();
-    let Some(first) = flags.first().filter(|_| !parsed.help) else { return Api::V2 };
-    let first = first.split('=').next().unwrap_or_default().to_owned();
-    if_valid(match (name.as_str(), command.name) {
-        // The v2 tool would take the flag for the URL, and fail.
-        ("member", "add" | "update") if parsed.args[1..].first().is_some_and(|url| url.starts_with('-')) => {
-            Api::V3
-        }
-        ("get", _) if flags.iter().any(|flag| ["--prefix", "--from-key"].contains(&flag.as_str())) => {
-            Api::V3UnlessFound(first)
-        }
-        ("lock" | "elect", _) => Api::V2,
-        _ => Api::V2Ignoring(first),
-    })
+    // The flags of a job are not those of the tool.
+    let has_job = matches!(command.name, "lock" | "elect");
+    if !has_job && !parsed.help && before_dashes.iter().any(|arg| looks_like_flag(arg)) {
+        if_valid()
+    } else {
+        Api::V2
+    }
 }
 
 #[cfg(test)]
@@ -75,6 +80,8 @@ mod tests {
             "put --bogus",
             "--endpoints h:1 endpoint health",
             "get --prefix a",
+            "get a --prefix",
+            "watch a --rev=1",
             "--cacert ca get a",
             "member list -w table",
             "member add n --peer-urls=http://h:1",
@@ -103,7 +110,19 @@ mod tests {
         ] {
             assert_eq!(api(line), Api::V2, "{line}");
         }
-        assert_eq!(api("get a --prefix"), Api::V3UnlessFound("--prefix".to_owned()));
-        assert_eq!(api("watch a --rev=1"), Api::V2Ignoring("--rev".to_owned()));
+    }
+
+    #[test]
+    fn some_commands_exist_only_in_v2() {
+        let is_only_v2 =
+            |line: &str| has_command_of_v2(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        for line in ["set a b", "--cacert ca --no-sync ls", "role remove r", "user grant u --roles r"] {
+            assert!(is_only_v2(line), "{line}");
+        }
+        for line in
+            ["get a", "--no-sync get a", "member list", "user", "user grant-role u r", "put a b", "--help"]
+        {
+            assert!(!is_only_v2(line), "{line}");
+        }
     }
 }

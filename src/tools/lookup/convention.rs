@@ -33,12 +33,13 @@ pub(crate) enum Entry {
 }
 
 impl FromStr for Prefix {
-    type Err = &'static str;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.is_empty() {
-            return Err("it must be a directory such as /services");
+            return Err("it must be a directory such as /services".to_owned());
         }
+        crate::text::comment::refuse_comment(text)?;
         Ok(Self(format!("{}/", text.trim_end_matches('/'))))
     }
 }

@@ -18,21 +18,22 @@ use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
-use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a member may take for a page or an event. A linearizable read fails earlier.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Returns the events in a period, in milliseconds since 1970, up to a revision.
+/// Returns the events of the last `time` up to a revision, and the present time on the clock that has dated them.
 pub(super) async fn read(
     mut remote: Remote,
     client: &Client,
     prefix: &Prefix,
-    period: Range<u64>,
+    time: Duration,
     revision: i64,
-) -> Result<History, Failure> {
+) -> Result<(History, u64), Failure> {
+    let now_ms = page(&mut remote, Page::EMPTY).await?.now_ms();
+    let period = now_ms.saturating_sub(time.as_millis().try_into().unwrap_or(u64::MAX))..now_ms;
     let changes = changes(&mut remote, prefix.as_str(), period.start, revision).await?;
     // This comes second, because the history gets shorter at its old end.
     let oldest = page(&mut remote, "after=0").await?;
@@ -57,7 +58,7 @@ pub(super) async fn read(
     let ends = ends_of_reasons(&mut remote, prefix, &events, revision).await?;
     let reasons = last_reasons(client, &ends).await;
     events.extend(abandoned(&events, &ends));
-    Ok(History { begins_ms, events, reasons })
+    Ok((History { begins_ms, events, reasons }, now_ms))
 }
 
 /// For each instance whose key was last deleted, the changes that have since removed a reason for that, oldest first.

@@ -43,7 +43,7 @@ impl Tool for Args {
         let v3 = feed::client(v2.clone());
         let view = Box::pin(feed::open(&v3, prefix.keys())).await;
         let view = view.map_err(|error| format!("cannot read {prefix}: {error}"))?;
-        let (keys, is_stale, now) = (view.current(), view.is_stale(), now_ms());
+        let (keys, is_stale) = (view.current(), view.is_stale());
         drop(view);
 
         let mut gaps = Vec::new();
@@ -58,14 +58,14 @@ impl Tool for Args {
             None
         } else {
             let remote = Remote::new(&self.connection, "/debug/v3/changes", "a user")?;
-            let start = now.saturating_sub(u64::try_from(self.since.as_millis()).unwrap_or(u64::MAX));
-            let history = Box::pin(history::read(remote, &v3, prefix, start..now, keys.revision())).await;
+            let history = Box::pin(history::read(remote, &v3, prefix, self.since, keys.revision())).await;
             history.map_err(|error| gaps.push(format!("cannot read the history: {error}"))).ok()
         };
 
+        let (history, now) = history.unzip();
         let pairs = keys.iter().chain(&hidden).map(|kv| (&kv.key[..], &kv.value[..]));
         let report = Report::new(prefix, pairs, history.as_ref());
-        print(&if self.json { report.json() } else { report.text(now) })?;
+        print(&if self.json { report.json() } else { report.text(now.unwrap_or_else(now_ms)) })?;
         gaps.iter().for_each(feed::log);
         if gaps.is_empty() { Ok(()) } else { Err(Incomplete("the list is not complete").into()) }
     }

@@ -90,7 +90,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL")]
     #[arg(default_value = "false", default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub skip_hash_check: bool,
-    /// Increase the revision by this amount, so that clients never see it decrease. Needs --mark-compacted
+    /// Increase the revision by this amount, instead of up to 10 million. Needs --mark-compacted
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub bump_revision: u64,
     /// Cancel watches that start before the new revision. Needs --bump-revision

@@ -127,20 +127,21 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if let Some(dir) = config.wal_dir.as_ref().filter(|dir| dir.exists()) {
         return Err(failed(format!("wal-dir \"{}\" exists", dir.display())));
     }
-    let options =
-        RestoreOptions { checks_hash: !args.skip_hash_check, numbers: Numbers::Bumped(args.bump_revision) };
+    // etcd continues where the snapshot ends, which repeats revisions and fencing tokens.
+    let numbers =
+        if args.bump_revision == 0 { Numbers::Above(0) } else { Numbers::Bumped(args.bump_revision) };
+    let options = RestoreOptions { checks_hash: !args.skip_hash_check, numbers };
     let restored = restore_with(file, &config, options).map_err(failed)?;
     for InitialMember { name, peer_urls } in &config.initial_cluster {
         let urls: Vec<&str> = peer_urls.iter().map(HttpUrl::as_str).collect();
         eprintln!("added member {name} at {}", urls.join(","));
     }
-    if args.bump_revision == 0 {
-        warn(
-            "as with etcd, the revision continues where the snapshot ends, so clients may have seen higher ones. \
-             Restart them, or restore with --bump-revision and --mark-compacted",
-        );
-    }
-    warn("the v2 index rises by at most 10 million. Restart v2 clients that may have seen a higher one");
+    let risen =
+        if args.bump_revision == 0 { "the revision and the v2 index rise" } else { "the v2 index rises" };
+    warn(&format!(
+        "{risen} by at most 10 million. If more writes were lost, or if this snapshot was restored before, \
+         clients may have seen higher numbers: restart them, and reset stored fencing tokens"
+    ));
     eprintln!(
         "restored snapshot: {} has a member of the cluster {:x}. Start it with Quorate; etcd cannot read it",
         data_dir.display(),

@@ -28,12 +28,14 @@ pub(crate) enum Action {
 /// What a command does with further arguments.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Surplus {
-    /// It uses or refuses them itself.
+    /// It refuses them itself, in the words of etcd's tool.
     Checked,
-    /// It ignores the arguments after this many, with a warning.
-    IgnoredAfter(usize),
+    /// The arguments after this many are an error.
+    RefusedAfter(usize),
     /// The arguments after this many are its job. They need not be UTF-8.
     JobAfter(usize),
+    /// The arguments may begin with a program and its flags.
+    Program,
 }
 
 /// A command: its name, its help text, its flags and its action.
@@ -82,7 +84,7 @@ impl Command {
     }
 
     pub(super) const fn uses_args(self, count: usize) -> Self {
-        self.surplus(Surplus::IgnoredAfter(count))
+        self.surplus(Surplus::RefusedAfter(count))
     }
 
     pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {
@@ -119,6 +121,14 @@ impl Context<'_> {
         match std::io::stdin().lock().read_to_end(&mut value) {
             Ok(bytes) if bytes > 0 => Ok(value),
             _ => Err(Failure::error(BAD_ARGS, "value required")),
+        }
+    }
+
+    /// The value that the key must have. A request would leave an empty one out, and so have no condition.
+    pub(super) fn expected_value(&self, flag: &str) -> Result<Option<String>, Failure> {
+        match self.command.text(flag) {
+            Some("") => Err(Failure::error(BAD_ARGS, format_args!("--{flag} must not be empty"))),
+            value => Ok(value.map(str::to_owned)),
         }
     }
 

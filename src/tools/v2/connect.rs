@@ -5,17 +5,17 @@ use crate::tls::{self, ClientFiles, TlsError};
 use crate::tools::cli::failure::{
     BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR, print_stderr, print_warning,
 };
-use crate::tools::cli::flags::{Flag, Kind, Parsed};
+use crate::tools::cli::flags::{Flag, Kind, Parsed, is_false};
 use crate::tools::cli::password;
-use crate::tools::connection::{CA, CERT, Given, KEY, LOCAL_TLS_ENDPOINTS, SETTINGS};
+use crate::tools::connection::{
+    CA, CERT, DEFAULT_ENDPOINT, Given, KEY, LOCAL_ENDPOINTS, LOCAL_TLS_ENDPOINTS, SETTINGS, local_endpoint,
+};
 use crate::v2_client::{Client, Error, FOLLOW_INTERVAL, TracedRequest, go_text};
 use std::time::Duration;
 
 /// Looks up an environment variable.
 pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The port of Quorate and etcd 0.4, then the port of etcd 2 and 3.
-pub(crate) const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
 /// The order of etcd's tool.
 pub(crate) const EDITION_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// Default of `--timeout`.
@@ -37,7 +37,7 @@ pub(crate) const GLOBAL_FLAGS: &[Flag] = &[
         names: &["endpoints"],
         kind: Kind::Text,
         help: "a comma-delimited list of machine addresses in the cluster",
-        default: DEFAULT_ENDPOINTS,
+        default: LOCAL_ENDPOINTS,
     },
     Flag::text(&["cert-file"], "identify HTTPS client using this SSL certificate file"),
     Flag::text(&["key-file"], "identify HTTPS client using this SSL key file"),
@@ -54,7 +54,7 @@ pub(crate) const GLOBAL_FLAGS: &[Flag] = &[
 ];
 
 /// [`GLOBAL_FLAGS`], and the spellings of the v3 tool.
-pub(super) fn all_spellings() -> Vec<Flag> {
+pub(crate) fn all_spellings() -> Vec<Flag> {
     let settings = SETTINGS.iter().map(|setting| Flag::text(&setting.spellings[..1], ""));
     let timeouts = [&["command-timeout"], &["dial-timeout"]]
         .map(|names| Flag { kind: Kind::Duration, ..Flag::text(names, "") });
@@ -67,20 +67,28 @@ fn option(globals: &Parsed, flag: &str, variable: &str, env: Environment<'_>) ->
     given.or_else(|| env(variable).filter(|text| !text.is_empty()))
 }
 
-/// The endpoints to use. An option takes precedence over its variable, and both take precedence
+/// The endpoints of the user. An option takes precedence over its variable, and both take precedence
 /// over older options.
-fn endpoints(globals: &Parsed, env: Environment<'_>) -> Vec<String> {
+fn endpoints(globals: &Parsed, env: Environment<'_>) -> Option<Vec<String>> {
     let sources =
         [("endpoints", "ETCDCTL_ENDPOINTS"), ("endpoint", "ETCDCTL_ENDPOINT"), ("peers", "ETCDCTL_PEERS")];
-    let chosen = sources.iter().find_map(|(flag, variable)| option(globals, flag, variable, env));
-    Given { flags: &|name| globals.text(name).map(str::to_owned), env }
-        .endpoints(chosen.as_deref().unwrap_or(DEFAULT_ENDPOINTS))
+    let chosen = sources.iter().find_map(|(flag, variable)| option(globals, flag, variable, env))?;
+    Some(Given { flags: &|name| globals.text(name).map(str::to_owned), env }.endpoints(&chosen))
+}
+
+fn domain(globals: &Parsed, env: Environment<'_>) -> Option<String> {
+    option(globals, "discovery-srv", "ETCDCTL_DISCOVERY_SRV", env)
+}
+
+/// Whether the user has said where the cluster is.
+pub(super) fn has_endpoints(globals: &Parsed, env: Environment<'_>) -> bool {
+    endpoints(globals, env).is_some() || domain(globals, env).is_some()
 }
 
 /// Returns the endpoints in the DNS records of the domain in `--discovery-srv`. As in etcd's tool, those
 /// without TLS need `--insecure-discovery`. Returns none without a domain.
 async fn discover(globals: &Parsed, env: Environment<'_>) -> Result<Vec<String>, Failure> {
-    let Some(domain) = option(globals, "discovery-srv", "ETCDCTL_DISCOVERY_SRV", env) else {
+    let Some(domain) = domain(globals, env) else {
         return Ok(Vec::new());
     };
     let name = option(globals, "discovery-srv-name", "ETCDCTL_DISCOVERY_SRV_NAME", env);
@@ -102,17 +110,24 @@ async fn discover(globals: &Parsed, env: Environment<'_>) -> Result<Vec<String>,
     Ok(found)
 }
 
-/// Whether `--insecure-discovery` is set. As in etcd's tool, any value of the variable sets it.
+/// Whether `--insecure-discovery` is set. Any value of the variable sets it, except one for `false`.
 fn trusts_dns(globals: &Parsed, env: Environment<'_>) -> bool {
     globals.bool("insecure-discovery")
-        || env("ETCDCTL_INSECURE_DISCOVERY").is_some_and(|text| !text.is_empty())
+        || env("ETCDCTL_INSECURE_DISCOVERY").is_some_and(|text| !text.is_empty() && !is_false(&text))
 }
 
 /// Creates a client from the global options and the environment.
 pub(super) async fn client(globals: &Parsed, env: Environment<'_>) -> Result<Client, Failure> {
     let discovered = discover(globals, env).await?;
-    let client =
-        build(globals, env, if discovered.is_empty() { endpoints(globals, env) } else { discovered })?;
+    let endpoints = match (endpoints(globals, env), domain(globals, env)) {
+        _ if !discovered.is_empty() => discovered,
+        (Some(given), _) => given,
+        (None, None) => vec![local_endpoint().await.unwrap_or(DEFAULT_ENDPOINT).to_owned()],
+        (None, Some(domain)) => {
+            return Err(Failure::error(BAD_ARGS, format_args!("{domain} names no usable endpoint")));
+        }
+    };
+    let client = build(globals, env, endpoints)?;
     await_lookup(globals, &client).await;
     Ok(client)
 }
@@ -147,7 +162,7 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
     };
     builder =
         builder.tls_files(ClientFiles::read(given.get(&CA), identity, print_warning).map_err(unusable)?);
-    if let Some(domain) = option(globals, "discovery-srv", "ETCDCTL_DISCOVERY_SRV", env)
+    if let Some(domain) = domain(globals, env)
         && !trusts_dns(globals, env)
     {
         // A forged record could name any host that has a certificate for its own name.
@@ -155,6 +170,7 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
     }
     if let Some((user, password)) = given.user() {
         let password = password.map_or_else(|| password::ask("Password: "), Ok)?;
+        password::check_login(&user, &password).map_err(|error| Failure::error(BAD_ARGS, error))?;
         builder = builder.credentials(user, password);
     }
     if globals.bool("debug") {
@@ -229,11 +245,11 @@ pub(super) fn follow_members(globals: &Parsed, client: &Client) {
 /// The endpoints that a client keeps while it learns of new members.
 ///
 /// These are the endpoints of the user, because this host may not be able to reach the URLs that the
-/// members have announced. The default endpoints may belong to two clusters, so it keeps only the one that
+/// members have announced. The default endpoints of the edition may belong to two clusters, so it keeps only the one that
 /// responds.
 fn kept_endpoints(client: &Client) -> Vec<String> {
     let given = client.endpoint_names();
-    if [DEFAULT_ENDPOINTS, EDITION_ENDPOINTS].contains(&&*given.join(",")) { Vec::new() } else { given }
+    if given.join(",") == EDITION_ENDPOINTS { Vec::new() } else { given }
 }
 
 /// Prints the endpoints that the command will use, for `--debug`.
@@ -267,7 +283,7 @@ mod tests {
         let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();
         let globals = parse_global(GLOBAL_FLAGS, &args).unwrap();
         let lookup = |name: &str| env.iter().find(|(n, _)| *n == name).map(|(_, v)| (*v).to_owned());
-        endpoints(&globals, &lookup)
+        endpoints(&globals, &lookup).unwrap_or_default()
     }
 
     #[test]
@@ -280,7 +296,7 @@ mod tests {
             let got = chosen(&flags, &env[from / 2..]);
             match expected {
                 Some(expected) => assert_eq!(got, [*expected], "from {from}"),
-                None => assert_eq!(got, ["http://127.0.0.1:4001", "http://127.0.0.1:2379"]),
+                None => assert!(got.is_empty(), "{got:?}"),
             }
         }
     }
@@ -300,12 +316,12 @@ mod tests {
         ] {
             let globals = parse_global(GLOBAL_FLAGS, &["-C".to_owned(), given.to_owned()]).unwrap();
             assert_eq!(
-                build(&globals, &|_| None, endpoints(&globals, &|_| None)).unwrap().endpoints(),
+                build(&globals, &|_| None, endpoints(&globals, &|_| None).unwrap()).unwrap().endpoints(),
                 [used]
             );
         }
         let globals = parse_global(GLOBAL_FLAGS, &["-C".to_owned(), "ftp://h".to_owned()]).unwrap();
-        let failure = build(&globals, &|_| None, endpoints(&globals, &|_| None)).unwrap_err();
+        let failure = build(&globals, &|_| None, endpoints(&globals, &|_| None).unwrap()).unwrap_err();
         assert_eq!(failure.exit_code, 1);
     }
 }

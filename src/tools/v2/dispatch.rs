@@ -3,26 +3,13 @@
 use super::command::{Action, Command, Context, Surplus};
 use super::commands::COMMANDS;
 use super::connect::{Environment, all_spellings};
-use super::{help, manual};
-use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr, warn_of_ignored};
-use crate::tools::cli::flags::{Parsed, parse_command, parse_global};
+use super::{help, manual, output};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND};
+use crate::tools::cli::flags::{Parsed, looks_like_flag, parse_command, parse_global};
 use std::ffi::OsString;
 
-/// The command runs all the same, because many machines set this variable for all programs.
-const IGNORED_VERSION: &str =
-    "Note: ETCDCTL_API=3 has no effect. This command line uses the v2 API; 'quorate ctl' always uses v3";
-
-#[derive(Clone, Copy)]
-pub(super) struct Invocation<'a> {
-    pub(super) line: &'a [OsString],
-    pub(super) env: Environment<'a>,
-    /// Whether ignored arguments cause a warning.
-    pub(super) warns: bool,
-}
-
 /// Parses and executes a command line.
-pub(super) async fn run(invocation: Invocation<'_>) -> Result<(), Failure> {
-    let Invocation { line, env, .. } = invocation;
+pub(super) async fn run(line: &[OsString], env: Environment<'_>) -> Result<(), Failure> {
     let args: Vec<String> = line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let globals = match parse_global(&all_spellings(), &args) {
         Ok(globals) => globals,
@@ -45,19 +32,19 @@ pub(super) async fn run(invocation: Invocation<'_>) -> Result<(), Failure> {
             Some(topic) => help::print(&help::command("", find(COMMANDS, topic)?)),
         },
         Some((name, rest)) if name == "man" => {
-            warn_of_ignored(rest.iter());
+            refuse_surplus(rest, 0)?;
             manual::print_man_page()
         }
         Some((name, rest)) if name == "completion" => {
-            warn_of_ignored(rest.iter().skip(1));
+            refuse_surplus(rest, 1)?;
             manual::print_completion(rest)
         }
         Some((name, rest)) => {
             let command = find(COMMANDS, name)?;
-            if env("ETCDCTL_API").as_deref() == Some("3") {
-                print_stderr(IGNORED_VERSION);
+            if let Some(format) = globals.text("output").filter(|format| !output::FORMATS.contains(format)) {
+                return Err(Failure::plain(BAD_ARGS, format_args!("Unsupported output format: {format}")));
             }
-            run_command("", command, &globals, rest, invocation).await
+            run_command("", command, &globals, rest, line, env).await
         }
     }
 }
@@ -74,14 +61,14 @@ async fn run_command(
     command: &Command,
     globals: &Parsed,
     args: &[String],
-    invocation: Invocation<'_>,
+    line: &[OsString],
+    env: Environment<'_>,
 ) -> Result<(), Failure> {
-    let Invocation { line, env, warns } = invocation;
     match command.action {
         Action::Group(subcommands) => match (parse_global(command.flags, args), args.split_first()) {
             (Ok(group), Some((name, rest))) if !group.help => {
                 let (parent, subcommand) = (format!("{} ", command.name), find(subcommands, name)?);
-                Box::pin(run_command(&parent, subcommand, globals, rest, invocation)).await
+                Box::pin(run_command(&parent, subcommand, globals, rest, line, env)).await
             }
             (Err(error), _) => usage_error(parent, command, &error),
             _ => help::print(&help::command(parent, command)),
@@ -90,14 +77,43 @@ async fn run_command(
             Ok(parsed) if parsed.help => help::print(&help::command(parent, command)),
             Ok(parsed) => {
                 let job = extract_job(command, &parsed, line, line.len() - args.len())?;
-                if warns && let Surplus::IgnoredAfter(count) = command.surplus {
-                    warn_of_ignored(parsed.args.iter().skip(count));
-                }
+                check_arguments(command, &parsed)?;
                 run(&Context { globals, command: parsed, job, env }).await
             }
             Err(error) => usage_error(parent, command, &error),
         },
     }
+}
+
+/// Fails if the command would ignore a word, or take a mistyped flag for an argument.
+fn check_arguments(command: &Command, parsed: &Parsed) -> Result<(), Failure> {
+    let own = match (parsed.args_before_dashes, command.surplus) {
+        (Some(count), _) => count,
+        // The first word of the job is the name of a program.
+        (None, Surplus::JobAfter(count)) => count + 1,
+        (None, Surplus::Program) => 0,
+        (None, _) => parsed.args.len(),
+    };
+    if let Some(word) = parsed.args.iter().take(own).find(|word| looks_like_flag(word)) {
+        let flag = word.split('=').next().unwrap_or_default();
+        let text = format!("unknown flag {flag}. If it is an argument, write -- before it");
+        return Err(Failure::error(BAD_ARGS, text));
+    }
+    match command.surplus {
+        Surplus::RefusedAfter(count) => refuse_surplus(&parsed.args, count),
+        Surplus::JobAfter(_) if parsed.args_before_dashes == Some(parsed.args.len()) => {
+            Err(Failure::error(BAD_ARGS, "no command after --"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn refuse_surplus(args: &[String], used: usize) -> Result<(), Failure> {
+    let surplus: Vec<String> = args.iter().skip(used).map(|arg| format!("{arg:?}")).collect();
+    if surplus.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::error(BAD_ARGS, format_args!("too many arguments: {}", surplus.join(" "))))
 }
 
 /// Returns the words of the job unchanged. Fails if another word is not UTF-8. `parsed` describes the words

@@ -18,16 +18,14 @@ mod reference_tests;
 
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::terminal;
-use dispatch::Invocation;
+use crate::tools::connection::environment;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
 
 /// `quorate v2`, which passes nothing on.
 pub(super) fn run_only_v2(args: &[OsString]) -> ExitCode {
-    finish(run_v2(args, &|name| {
-        if name == "ETCDCTL_API" { Some("2".to_owned()) } else { std::env::var(name).ok() }
-    }))
+    finish(run_v2(args, &environment))
 }
 
 pub(super) fn finish(outcome: Result<(), Failure>) -> ExitCode {
@@ -38,17 +36,7 @@ pub(super) fn finish(outcome: Result<(), Failure>) -> ExitCode {
 }
 
 pub(super) fn run_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {
-    start(Invocation { line: args, env, warns: true })
-}
-
-/// Like [`run_v2`], without a warning about ignored arguments.
-#[cfg(feature = "v3")]
-pub(super) fn try_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {
-    start(Invocation { line: args, env, warns: false })
-}
-
-fn start(invocation: Invocation<'_>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(BAD_ARGS, format_args!("cannot start: {error}")))?;
-    runtime.block_on(dispatch::run(invocation))
+    runtime.block_on(dispatch::run(args, env))
 }

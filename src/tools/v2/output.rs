@@ -1,7 +1,6 @@
 //! The three output formats. In a pipe or a file, the output is identical to that of etcd's tool.
 
 use crate::text::is_unprintable;
-use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::terminal;
 use crate::v2_client::{Node, Response};
 use serde::Serialize;
@@ -9,18 +8,14 @@ use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-/// Prints a response as `simple`, `extended` or `json`.
-///
-/// An unknown format is not a failure, because the request has already been executed.
+pub(super) const FORMATS: [&str; 3] = ["simple", "extended", "json"];
+
+/// Prints a response in one of the [`FORMATS`].
 pub(super) fn print(out: &mut impl Write, response: &Response, format: &str) -> io::Result<()> {
     match format {
-        "simple" => simple(out, response),
         "extended" => extended(out, response),
         "json" => json(out, response),
-        other => {
-            print_stderr(format_args!("Unsupported output format: {other}"));
-            Ok(())
-        }
+        _ => simple(out, response),
     }
 }
 

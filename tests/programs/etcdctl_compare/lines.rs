@@ -30,9 +30,8 @@ pub(crate) const LINES: &[&str] = &[
     "get /b/../a",
     "get --sort --quorum /a",
     "get -q=true /a",
-    "get --sort=false /a extra arguments",
+    "get --sort=false /a",
     "get -- /a",
-    "get /a --bogus",
     "get /nokey",
     "get /a/below",
     "get /",
@@ -44,7 +43,7 @@ pub(crate) const LINES: &[&str] = &[
     "get '/sp ace?x#y%2F'",
     "set /ünï 'ä<>&\"\\'",
     "-o json get /ünï",
-    "set /neg -v",
+    "set /neg -5",
     "get /neg",
     "set -- /neg --ttl",
     "set /neg -- -w",
@@ -62,12 +61,8 @@ pub(crate) const LINES: &[&str] = &[
     "-o json set /f 3 --ttl 600",
     "-output=json set /f 4",
     "--output json get /f",
-    "-o bogus get /f",
-    "-o bogus get /nokey",
-    "-o '' get /f",
     "-o json get /nokey",
     "-o extended get /nokey",
-    "get /f -o json",
     // Conditions.
     "set /c one",
     "set /c two --swap-with-value one",
@@ -237,7 +232,17 @@ pub(crate) const LINES: &[&str] = &[
     "member update {ID} http://127.0.0.1:4,http://127.0.0.1:5",
     "member update {ID} nonsense",
     "cluster-health",
-    "cluster-health --forever=false extra",
+    "cluster-health --forever=false",
+];
+
+/// etcd's tool ignores a part of these lines, and ours refuses them with this text.
+pub(crate) const REFUSED: &[(&str, &str)] = &[
+    ("get /a extra arguments", "too many arguments"),
+    ("get /a --bogus", "unknown flag --bogus"),
+    ("get /a -o json", "unknown flag -o"),
+    ("set /a -v", "unknown flag -v"),
+    ("-o bogus get /a", "Unsupported output format"),
+    ("cluster-health extra", "too many arguments"),
 ];
 
 /// Command lines with their stdin.

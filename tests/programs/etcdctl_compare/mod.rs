@@ -11,7 +11,9 @@ mod side;
 
 use crate::support::single::{Product, Single};
 use crate::support::wait::{HANG_FLAG, wait_until};
-use lines::{ENVIRONMENTS, FAKE_SERVERS, LINES, STDIN, TIMEOUTS_AT_ONCE, TIMEOUTS_IN_SILENCE, WATCHES};
+use lines::{
+    ENVIRONMENTS, FAKE_SERVERS, LINES, REFUSED, STDIN, TIMEOUTS_AT_ONCE, TIMEOUTS_IN_SILENCE, WATCHES,
+};
 use side::{Outcome, Side, replace_after, start_fake_server, wait_for_output};
 use std::net::TcpListener;
 use std::process::Command;
@@ -104,6 +106,16 @@ fn an_endpoint_needs_no_scheme() {
     let output =
         Command::new(OURS).args(LONG_TIMEOUTS).args(["--peers", bare, "get", "/a"]).output().unwrap();
     assert_eq!((String::from_utf8_lossy(&output.stdout).as_ref(), output.status.code()), ("old\n", Some(0)));
+}
+
+#[test]
+fn what_the_real_tool_ignores_is_refused() {
+    let server = start_fake_server(FAKE_SERVERS[2].0);
+    for (line, text) in REFUSED {
+        let output = Command::new(OURS).args(["-C", &server]).args(line.split(' ')).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(text), "{line}: {output:?}");
+        assert_eq!((output.stdout.as_slice(), output.status.code()), (&b""[..], Some(1)), "{line}");
+    }
 }
 
 /// An intended difference: the real tool only says "parse error".

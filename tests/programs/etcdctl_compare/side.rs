@@ -137,9 +137,6 @@ impl Side<'_> {
         let text = replace_after(&text, "\"expiration\":\"", '"');
         // etcd's tool runs `stty` before and after it reads a password.
         let text = text.replace("stty: 'standard input': Inappropriate ioctl for device\n", "");
-        // An intended difference: etcd's tool ignores arguments silently.
-        let lines = text.split_inclusive('\n');
-        let text: String = lines.filter(|line| !line.starts_with("Warning: ignoring extra")).collect();
         // A TTL of 600 seconds may be lower on one side. No key expires during the test.
         (500..600).fold(text, |text, left| {
             text.replace(&format!("\"ttl\":{left}}}"), "\"ttl\":600}")

@@ -3,6 +3,7 @@
 use super::conf_change::changes_members;
 use super::version::CommandVersions;
 use super::{State, records};
+use crate::auth::UNKNOWN_HASH;
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{Auth, AuthChange, Entry as CommandEntry, MigrationStep};
@@ -44,7 +45,9 @@ pub fn without_passwords(entry: &Entry) -> Bytes {
 }
 
 fn clear_passwords(auth: &mut Auth) {
-    auth.users.iter_mut().for_each(|user| user.password.clear());
+    for user in auth.users.iter_mut().filter(|user| !user.password.is_empty()) {
+        UNKNOWN_HASH.clone_into(&mut user.password);
+    }
 }
 
 /// An entry with only its first `count` steps. A step is one expiry or one request.
@@ -147,13 +150,14 @@ mod tests {
 
     #[test]
     fn only_passwords_are_removed_from_an_entry() {
-        let with = |password: &str| {
+        let with = |password: &str, incarnation| {
             let users = vec![User { name: "u".into(), password: password.into(), roles: None }];
-            let keyless = Announce { incarnation: password.len() as u64, ..Announce::default() };
+            let keyless = Announce { incarnation, ..Announce::default() };
             let auth = Auth { users, ..Auth::default() };
             let change = Body::AuthChange(AuthChange { next: Some(auth.clone()), ..AuthChange::default() });
             entry(2, 5, vec![set("/a", None), Body::Auth(auth), change, Body::Announce(keyless)])
         };
-        assert_eq!(without_passwords(&with("hash")), with("").data);
+        assert_eq!(without_passwords(&with("hash", 4)), with(UNKNOWN_HASH, 0).data);
+        assert_eq!(without_passwords(&with("", 4)), with("", 0).data);
     }
 }

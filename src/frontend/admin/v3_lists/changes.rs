@@ -12,8 +12,9 @@ use std::sync::Arc;
 /// Number of changes on a page for `quorate changes`, which reads all pages.
 const FORWARD_PAGE_LEN: usize = 5_000;
 
-/// With `after`, the oldest change comes first, and otherwise the newest.
-pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
+/// With `after`, the oldest change comes first, and otherwise the newest. `now_ms` is the time on the leader's
+/// clock, which has dated the changes.
+pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now_ms: u64) -> Value {
     let history = store.revisions();
     let keys = KeyRange::prefix(query.prefix.clone().into());
     let describe = |revision: &Arc<Revision>| {
@@ -37,7 +38,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
         let (items, last) = take(revisions.filter_map(describe), PAGE_LEN);
         (items, last.map(|last| json!({"before": last})))
     };
-    json!({"items": items, "next": next, "earliestRevision": earliest})
+    json!({"items": items, "next": next, "earliestRevision": earliest, "nowMs": now_ms})
 }
 
 /// Also returns the revision of the last item, if more follow.

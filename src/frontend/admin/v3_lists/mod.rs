@@ -19,6 +19,7 @@ use crate::frontend::shared::gate;
 use crate::member::shares::ClientId;
 use crate::member::{Consistency, Summary};
 use crate::store::v3::Error;
+use crate::transfer::point::now_ms;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde::Serialize;
@@ -84,12 +85,15 @@ pub(crate) async fn handle(
         }
     }
     let now = app.member.clock().cluster;
+    let status = app.member.status();
+    let seconds_ahead = if status.leader == status.id { 0 } else { app.member.clock_ahead_seconds() };
+    let leader_ms = now_ms().saturating_add_signed(seconds_ahead.saturating_mul(-1000));
     let page = thread.run(move |_| {
         match list {
             V3List::Keys => keys::page(&view.store, &permit, &query),
             V3List::Leases => leases::page(&view.store, &permit, &query, now),
             V3List::History => history::page(&view.store, &permit, &query, now),
-            V3List::Changes => changes::page(&view.store, &permit, &query),
+            V3List::Changes => changes::page(&view.store, &permit, &query, leader_ms),
             V3List::Prefixes => prefixes::page(&view, &permit, &query),
         }
         .to_string()

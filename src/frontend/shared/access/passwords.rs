@@ -155,6 +155,10 @@ impl Passwords {
     /// Returns whether a password is correct, or `None` if too many of this network were wrong. For an
     /// unknown user, the answer takes the same time.
     pub(crate) async fn verify(&self, login: Login<'_>, client: IpAddr) -> Option<bool> {
+        // Stored data and imports can contain the hash of the empty password.
+        if login.password.is_empty() {
+            return Some(false);
+        }
         // During each wait, another request may have tried the same password, or used up the tries.
         let mac = self.mac(login);
         if let Break(answer) = self.answer_without_hash(&mac, client) {
@@ -298,7 +302,7 @@ mod tests {
             }
         }
         assert_eq!(passwords.verify(login(None, "unknown user"), CLIENT).await, Some(false));
-        assert_eq!(passwords.verify(login(Some("damaged"), ""), CLIENT).await, Some(false));
+        assert_eq!(passwords.verify(login(Some("damaged"), "any"), CLIENT).await, Some(false));
     }
 
     #[tokio::test]

@@ -61,6 +61,9 @@ pub(crate) async fn hash_password<E: From<AuthError> + From<Refusal>>(
 ) -> Result<String, E> {
     const SAFE_BYTES: usize = 12;
     check_password(&password)?;
+    // etcd's clients send an empty password for a user who has a certificate. A member that reads the hash,
+    // also an etcd after a restore, must not let everybody log in.
+    let password = if password.is_empty() { format!("{:032x}", rand::random::<u128>()) } else { password };
     if password.len() < SAFE_BYTES {
         tracing::warn!("a user got a password that is easy to guess: use at least {SAFE_BYTES} characters");
     }

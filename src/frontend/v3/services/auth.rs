@@ -187,16 +187,11 @@ pub(crate) async fn user_change_password(
     call: Call,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse> {
-    // As in etcd, nobody can log in with the empty password afterwards.
-    let is_empty = request.password.is_empty() && request.hashed_password.is_empty();
-    let hash = if is_empty {
-        String::new()
-    } else {
-        password_hash(&call, request.password, &request.hashed_password).await?
-    };
+    let hash = password_hash(&call, request.password, &request.hashed_password).await?;
     change(&call, &|auth| {
-        let changed = auth.users.update(&request.name, |user| user.password.clone_from(&hash));
-        changed.ok_or_else(|| refusal(AuthError::NoUser(request.name.clone())))
+        auth.check_has_password(&request.name).map_err(refusal)?;
+        auth.users.update(&request.name, |user| user.password.clone_from(&hash));
+        Ok(())
     })
     .await?;
     Ok(pb::AuthUserChangePasswordResponse { header: call.current_header() })

@@ -26,7 +26,7 @@ pub(crate) use reason::Reason;
 #[cfg(feature = "v3")]
 pub(crate) use reason::ReasonKey;
 use settings::Check;
-pub(crate) use settings::{FLAGS, Settings};
+pub(crate) use settings::{FLAGS, Settings, refuse_comments};
 use std::future::pending;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -1,5 +1,6 @@
-//! The flags of `announce`.
+//! The arguments and the flags of `announce`.
 
+use crate::text::comment::{refuse_comment, split_comment};
 use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use std::time::Duration;
 
@@ -50,6 +51,21 @@ impl Settings {
         let check = command.map(|command| Check { command: command.to_owned(), interval, timeout, failures });
         Ok(Self { ttl, stores_reason: check.is_some() && !flags.bool("no-reason"), check })
     }
+}
+
+/// Fails if a comment of an environment file has ended up in the key, or after the address.
+pub(crate) fn refuse_comments(key: &str, value: &str) -> Result<(), String> {
+    refuse_comment(key).map_err(|error| format!("invalid key: {error}"))?;
+    // Other values are free text, such as `Room #5`.
+    let is_address = |text: &str| {
+        text.is_empty()
+            || serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok()
+            || (!text.contains(char::is_whitespace) && text.contains([':', '.']))
+    };
+    if split_comment(value).is_some_and(|(before, _)| is_address(before)) {
+        refuse_comment(value).map_err(|error| format!("invalid address: {error}"))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) enum Order {
     /// The first order.
     Start {
         deadlines: Deadlines,
-        wait_background: Duration,
+        wait_background: Option<Duration>,
     },
     Reschedule(Deadlines),
     /// The tool has received a signal, alone or with its whole process group.

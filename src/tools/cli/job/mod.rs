@@ -8,10 +8,12 @@
 //! ```
 //!
 //! The tool controls the supervisor through a `channel`. `options` has the flags that the commands
-//! share, and `waiting` reports a busy lock. `foreign` knows the tool's other children.
+//! share, and `waiting` reports a busy lock. `foreign` knows the tool's other children, and
+//! `leftovers` the processes that outlast the command.
 
 mod channel;
 mod foreign;
+mod leftovers;
 pub(crate) mod options;
 mod run;
 pub(crate) mod supervisor;
@@ -19,4 +21,4 @@ mod waiting;
 mod witness;
 
 pub(crate) use run::{HeldLock, Job, Outcome, RENEWALS_PER_TTL, keep_until_signal, report_failed_release};
-pub(crate) use waiting::{Waiting, holder_name, own_name};
+pub(crate) use waiting::{Waiting, holder_name};

@@ -81,13 +81,13 @@ pub(crate) enum Outcome {
 
 pub(crate) struct Job {
     command: Vec<OsString>,
-    wait_background: Duration,
+    wait_background: Option<Duration>,
 }
 
 impl Job {
     /// Returns `None` if `command` is empty.
     pub(crate) fn new(command: Vec<OsString>, flags: &Parsed) -> Option<Self> {
-        let wait_background = flags.duration("wait-background").unwrap_or(Duration::MAX);
+        let wait_background = flags.duration("wait-background");
         (!command.is_empty()).then_some(Self { command, wait_background })
     }
 

@@ -5,8 +5,8 @@
 //! reach it, and prints from another thread.
 
 use super::channel::{Deadlines, Order, ToTool};
+use super::leftovers::{LOOK_INTERVAL, Leftovers};
 use crate::system::boot_time::BootTime;
-use crate::text::printable;
 use crate::tools::cli::descendants::{self, CHILD_POLL, Process};
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
 use crate::tools::cli::signals::{SIGNALED, Signals, forwarded};
@@ -26,10 +26,6 @@ pub(super) const NAME: &str = "supervise";
 /// Exit codes of shells for commands that cannot be started.
 const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
-
-/// After this time without the command, the user learns why the lock is still held.
-const NOTICE_DELAY: Duration = Duration::from_secs(2);
-const NAMED_PROCESSES_MAX: usize = 10;
 
 /// Runs the supervisor if these arguments of the process ask for it.
 pub(crate) fn run_if_requested(args: &[OsString]) -> Option<ExitCode> {
@@ -54,14 +50,14 @@ async fn supervise(program: &OsString, args: &[OsString]) -> io::Result<u8> {
     }
 
     crate::system::adopt_orphans()?;
-    let group = descendants::own_group();
+    let (group, leftovers) = (descendants::own_group(), Leftovers::new());
     let child_ended = unix::signal(SignalKind::child())?;
     let mut signals = Signals::unless_ignored(forwarded())?;
     let command = spawn_and_detach(Command::new(program).args(args).stdin(stdin), group)?;
     // The command has inherited the ignored signals. From here on, an error must not end the supervision.
     _ = signals.listen_for_job();
 
-    let mut job = Processes { command, group, status: None, unterminated: Vec::new() };
+    let mut job = Processes { command, group, status: None, unterminated: Vec::new(), leftovers };
     let events = Events { tool, signals, child_ended };
     events.follow(&mut job, deadlines, wait_background).await;
     Ok(job.status.map_or(BAD_ARGS, exit_code))
@@ -92,10 +88,15 @@ struct Events {
 
 impl Events {
     /// Returns when the lock can be released.
-    async fn follow(mut self, job: &mut Processes, mut deadlines: Deadlines, wait_background: Duration) {
+    async fn follow(
+        mut self,
+        job: &mut Processes,
+        mut deadlines: Deadlines,
+        wait_background: Option<Duration>,
+    ) {
         let mut command_ended = BootTime::NEVER;
         let mut own_signals = BTreeSet::new();
-        let (mut is_lost, mut has_named) = (false, false);
+        let (mut is_lost, mut last_look) = (false, None);
         let mut next_poll = Instant::now() + CHILD_POLL;
         loop {
             tokio::select! {
@@ -134,10 +135,10 @@ impl Events {
                     }
                 }
                 () = deadlines.kill.reached(), if is_lost => break,
-                () = (command_ended + wait_background).reached(), if !is_lost => return,
-                () = (command_ended + NOTICE_DELAY).reached(), if !is_lost && !has_named => {
-                    has_named = true;
-                    _ = std::thread::Builder::new().spawn(name_background_processes);
+                () = (command_ended + wait_background.unwrap_or(Duration::MAX)).reached(), if !is_lost => return,
+                () = (last_look.unwrap_or(command_ended) + LOOK_INTERVAL).reached(), if !is_lost => {
+                    last_look = Some(BootTime::now());
+                    job.leftovers.look(wait_background.is_none());
                 }
             }
         }
@@ -155,6 +156,7 @@ struct Processes {
     status: Option<WaitStatus>,
     /// The processes that were running when only the command got SIGTERM. Later ones are its cleanup.
     unterminated: Vec<Process>,
+    leftovers: Leftovers,
 }
 
 impl Processes {
@@ -220,20 +222,6 @@ impl Processes {
             }
         }
     }
-}
-
-fn name_background_processes() {
-    let processes = descendants::list(&[]);
-    let named = processes.iter().take(NAMED_PROCESSES_MAX);
-    let mut names: Vec<String> = named.map(|it| format!("{} ({})", it.name(), it.pid.as_raw_pid())).collect();
-    if processes.len() > names.len() {
-        names.push(format!("and {} more", processes.len() - names.len()));
-    }
-    print_stderr(format_args!(
-        "the command has ended; waiting for the processes that it has started: {}. \
-         --wait-background limits this wait",
-        printable(&names.join(", "))
-    ));
 }
 
 /// The exit code that a shell would return.

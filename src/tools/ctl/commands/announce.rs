@@ -42,6 +42,7 @@ async fn run(context: &Context<'_>) -> Result {
     if key.is_empty() {
         return Err(Error::bad_args("the key must not be empty"));
     }
+    announcer::refuse_comments(key, value).map_err(Error::bad_args)?;
     let mut settings = Settings::new(&context.line.flags).map_err(Error::bad_args)?;
     settings.stores_reason &= key.starts_with('/');
     let cluster = context.lasting_cluster().await?;

@@ -5,7 +5,7 @@ use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::Cluster;
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, FAILED, Result};
 use crate::tools::ctl::methods::{self, Method, Reply};
 use crate::tools::ctl::printer::{Format, Printer};
@@ -19,17 +19,15 @@ pub(super) const COMMAND: Command =
     Command::group("endpoint", "Inspect each endpoint", COMMANDS).flags(&[CLUSTER]);
 
 const COMMANDS: &[Command] = &[
-    Command::new("health", 0..=MANY, "Check that each endpoint serves reads and has no alarm", |context| {
+    Command::new("health", 0..=0, "Check that each endpoint serves reads and has no alarm", |context| {
         Box::pin(health(context))
     }),
-    Command::new("status", 0..=MANY, "Print each endpoint's version, size and Raft state", |context| {
+    Command::new("status", 0..=0, "Print each endpoint's version, size and Raft state", |context| {
         Box::pin(status(context))
     })
     .notes("-w table shows the column names."),
-    Command::new("hashkv", 0..=MANY, "Print a hash of each endpoint's keys", |context| {
-        Box::pin(hash(context))
-    })
-    .flags(&[Flag::int(&["rev"], "The revision of the keys; 0 for the latest")]),
+    Command::new("hashkv", 0..=0, "Print a hash of each endpoint's keys", |context| Box::pin(hash(context)))
+        .flags(&[Flag::int(&["rev"], "The revision of the keys; 0 for the latest")]),
 ];
 
 const STATUS_TITLES: [&str; 16] = [

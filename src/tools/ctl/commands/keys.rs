@@ -8,19 +8,20 @@ use crate::text::printable;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::Cluster;
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_FEATURE, Error, FAILED, Result};
 use crate::tools::ctl::go;
 use crate::tools::ctl::line::Line;
 use crate::tools::ctl::methods::{self, Reply};
 use crate::tools::ctl::printer::{Format, Printer};
+use crate::tools::ctl::settings::Defaults;
 use crate::v3_client::{self, Call};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use std::io::Read as _;
 use std::time::Duration;
 
-/// The time in which the user can stop a `del` whose second argument was a mistake.
+/// The time in which a user of the edition can stop a `del` whose second argument was a mistake.
 const RANGE_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) const PREFIX: Flag = Flag::bool(&["prefix"], "All keys that begin with KEY");
@@ -29,7 +30,7 @@ pub(super) const CONSISTENCY: Flag =
     Flag::text(&["consistency"], "l: linearizable. s: serializable, which may be stale").or("l");
 
 pub(super) const GET: Command =
-    Command::new("get KEY [END]", 1..=MANY, "Print a key, or the key range [KEY, END)", |context| {
+    Command::new("get KEY [END]", 1..=2, "Print a key, or the key range [KEY, END)", |context| {
         Box::pin(get(context))
     })
     .flags(&[
@@ -51,7 +52,7 @@ pub(super) const GET: Command =
     ]);
 
 pub(super) const PUT: Command =
-    Command::new("put KEY [VALUE]", 1..=MANY, "Set a key", |context| Box::pin(put(context)))
+    Command::new("put KEY [VALUE]", 1..=2, "Set a key", |context| Box::pin(put(context)))
         .flags(&[
             Flag::text(&["lease"], "Attach the key to this lease (hexadecimal ID)"),
             Flag::bool(&["prev-kv"], "Print the previous key-value pair"),
@@ -68,7 +69,7 @@ pub(super) const DEL: Command =
         PREFIX,
         FROM_KEY,
         Flag::bool(&["prev-kv"], "Print the deleted keys"),
-        Flag::bool(&["range"], "With END: delete at once, without a warning"),
+        Flag::bool(&["range"], "Confirm that END is the end of a range, and not a second key"),
     ]);
 
 /// Returns the start and the end of the range that `KEY [END]` and the flags describe.
@@ -78,7 +79,8 @@ pub(super) fn range(line: &Line, args: &[Bytes]) -> Result<(Bytes, Bytes)> {
         (true, false, [key]) => Keys::prefix(key),
         (false, true, [key]) => Keys::starting_at(key),
         (false, false, [key]) => Keys::from(key),
-        (false, false, [key, end, ..]) => return Ok((key.clone(), end.clone())),
+        (false, false, [key, end]) => return Ok((key.clone(), end.clone())),
+        (false, false, _) => return Err(Error::bad_args("too many arguments: a range has a key and an end")),
         _ => return Err(Error::bad_args("too many arguments: --prefix and --from-key take one key")),
     };
     Ok((keys.key, keys.range_end))
@@ -273,9 +275,16 @@ pub(super) fn push_put(printer: &mut Printer, response: &pb::PutResponse) {
     }
 }
 
-pub(super) fn del_request(line: &Line) -> Result<pb::DeleteRangeRequest> {
+pub(super) fn del_request(line: &Line, defaults: Defaults<'_>) -> Result<pb::DeleteRangeRequest> {
     let (key, range_end) = range(line, &line.args)?;
     if line.args.len() > 1 && !line.flags.bool("range") {
+        // etcd's runbooks and tests delete ranges without the flag.
+        if !defaults.is_edition {
+            let [key, end] = [&key, &range_end].map(|key| go::quote(key));
+            let text =
+                format!("del takes one key. To delete all keys from {key} to before {end}, add --range");
+            return Err(Error::bad_args(text));
+        }
         print_stderr(format_args!(
             "Warning: in {} seconds, all keys from {} to before {} will be deleted. --range does so at once.",
             RANGE_DELAY.as_secs(),
@@ -288,7 +297,7 @@ pub(super) fn del_request(line: &Line) -> Result<pb::DeleteRangeRequest> {
 }
 
 async fn del(context: &Context<'_>) -> Result {
-    let reply = context.call(methods::DELETE_RANGE, &del_request(&context.line)?).await?;
+    let reply = context.call(methods::DELETE_RANGE, &del_request(&context.line, context.defaults)?).await?;
     let mut printer = context.printer();
     if !printer.is_text() {
         return printer.encoded(&reply);

@@ -5,7 +5,7 @@ use crate::system::boot_time::BootTime;
 use crate::tools::cli::failure::print_warning;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::{Cluster, Limited};
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, Result};
 use crate::tools::ctl::methods::{self, LEASE_KEEP_ALIVE, Reply};
 use crate::tools::ctl::printer::{Format, Printer};
@@ -26,7 +26,7 @@ const COMMANDS: &[Command] = &[
         Box::pin(time_to_live(context))
     })
     .flags(&[Flag::bool(&["keys"], "Also print its keys")]),
-    Command::new("list", 0..=MANY, "Print the IDs of all leases", |context| Box::pin(list(context))),
+    Command::new("list", 0..=0, "Print the IDs of all leases", |context| Box::pin(list(context))),
     Command::new("keep-alive ID", 1..=1, "Keep a lease alive until interrupted", |context| {
         Box::pin(keep_alive(context))
     })

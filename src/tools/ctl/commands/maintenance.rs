@@ -7,7 +7,7 @@ use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::Cluster;
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, FAILED, Result};
 use crate::tools::ctl::go;
 use crate::tools::ctl::methods::{self, Reply};
@@ -30,7 +30,7 @@ pub(super) const COMPACTION: Command =
     .flags(&[Flag::bool(&["physical"], "Wait until the member has removed it")]);
 
 pub(super) const DEFRAG: Command =
-    Command::new("defrag", 0..=MANY, "Release unused disk space on each endpoint", |context| {
+    Command::new("defrag", 0..=0, "Release unused disk space on each endpoint", |context| {
         Box::pin(defragment(context))
     })
     .flags(&[endpoint::CLUSTER]);

@@ -3,7 +3,7 @@
 use super::keys;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, Result};
 use crate::tools::ctl::go;
 use crate::tools::ctl::methods::{self, Reply};
@@ -14,7 +14,7 @@ const PEER_URLS: Flag = Flag::text(&["peer-urls"], "The member's peer URLs, sepa
 pub(super) const COMMAND: Command = Command::group("member", "Manage cluster membership", COMMANDS);
 
 const COMMANDS: &[Command] = &[
-    Command::new("list", 0..=MANY, "Print the members", |context| Box::pin(list(context)))
+    Command::new("list", 0..=0, "Print the members", |context| Box::pin(list(context)))
         .flags(&[keys::CONSISTENCY]),
     Command::new("add NAME", 1..=1, "Add a member, and print its settings", |context| Box::pin(add(context)))
         .flags(&[

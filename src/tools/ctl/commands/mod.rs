@@ -16,7 +16,7 @@ mod upgrade;
 mod user;
 mod watch;
 
-use super::command::{Command, MANY};
+use super::command::Command;
 use super::settings::GLOBAL_FLAGS;
 use crate::tools::utl::VERSION;
 
@@ -55,7 +55,7 @@ const COMMANDS: &[Command] = &[
     role::COMMAND,
     auth::COMMAND,
     upgrade::COMMAND,
-    Command::new("version", 0..=MANY, "Print the version", |context| {
+    Command::new("version", 0..=0, "Print the version", |context| {
         Box::pin(async { context.printer().say(&format!("etcdctl {VERSION}")) })
     }),
 ];

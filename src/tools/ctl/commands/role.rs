@@ -6,7 +6,7 @@ use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::ctl::cluster::Cluster;
-use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, Result};
 use crate::tools::ctl::printer::{Format, Printer};
 use crate::tools::ctl::{go, methods};
@@ -24,17 +24,14 @@ const COMMANDS: &[Command] = &[
     Command::new("list", 0..=0, "Print the names of all roles", |context| Box::pin(list(context))),
     Command::new(
         "grant-permission ROLE read|write|readwrite KEY [END]",
-        3..=MANY,
+        3..=4,
         "Grant a permission to a role",
         |context| Box::pin(grant(context)),
     )
     .flags(&[keys::PREFIX, keys::FROM_KEY]),
-    Command::new(
-        "revoke-permission ROLE KEY [END]",
-        2..=MANY,
-        "Revoke a permission from a role",
-        |context| Box::pin(revoke(context)),
-    )
+    Command::new("revoke-permission ROLE KEY [END]", 2..=3, "Revoke a permission from a role", |context| {
+        Box::pin(revoke(context))
+    })
     .flags(&[keys::PREFIX, keys::FROM_KEY]),
     Command::new("delete ROLE", 1..=1, "Delete a role", |context| Box::pin(delete(context))),
 ];

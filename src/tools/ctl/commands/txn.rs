@@ -9,6 +9,7 @@ use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_INPUT, Error, Result};
 use crate::tools::ctl::line::Line;
+use crate::tools::ctl::settings::Defaults;
 use crate::tools::ctl::{go, methods};
 use std::io::{BufRead as _, Read as _};
 
@@ -57,8 +58,8 @@ async fn run(context: &Context<'_>) -> Result {
                 (0, line) => {
                     request.compare.push(compare(line).ok_or_else(|| invalid("malformed comparison", line))?);
                 }
-                (1, line) => request.success.push(operation(line)?),
-                (_, line) => request.failure.push(operation(line)?),
+                (1, line) => request.success.push(operation(line, context.defaults)?),
+                (_, line) => request.failure.push(operation(line, context.defaults)?),
             }
         }
     }
@@ -96,7 +97,7 @@ fn compare(line: &[u8]) -> Option<pb::Compare> {
     let (key, rest) = go::unquote(line[open + 1..].trim_ascii_start())?;
     let rest = rest.strip_prefix(b")")?.trim_ascii_start();
     let (relation, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace)?);
-    let (value, _) = go::unquote(rest.trim_ascii_start())?;
+    let (value, _) = go::unquote(rest.trim_ascii_start()).filter(|(_, surplus)| surplus.is_empty())?;
     let result = match relation {
         b"=" => CompareResult::Equal,
         b"!=" => CompareResult::NotEqual,
@@ -122,7 +123,7 @@ fn compare(line: &[u8]) -> Option<pb::Compare> {
     })
 }
 
-fn operation(text: &[u8]) -> Result<pb::RequestOp> {
+fn operation(text: &[u8], defaults: Defaults<'_>) -> Result<pb::RequestOp> {
     let invalid = || invalid("invalid txn request", text);
     let words = go::words(text).ok_or_else(invalid)?;
     let (name, words) = words.split_first().ok_or_else(invalid)?;
@@ -133,7 +134,7 @@ fn operation(text: &[u8]) -> Result<pb::RequestOp> {
     let request = match name.as_slice() {
         b"get" => Request::RequestRange(keys::get_request(&parse(&keys::GET)?)?),
         b"put" => Request::RequestPut(keys::put_request(&parse(&keys::PUT)?, Vec::new())?),
-        b"del" => Request::RequestDeleteRange(keys::del_request(&parse(&keys::DEL)?)?),
+        b"del" => Request::RequestDeleteRange(keys::del_request(&parse(&keys::DEL)?, defaults)?),
         _ => return Err(invalid()),
     };
     Ok(pb::RequestOp { request: Some(request) })

@@ -6,10 +6,11 @@ use crate::tools::cli::flags::Flag;
 use crate::tools::cli::password;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, Result};
-use crate::tools::ctl::methods;
+use crate::tools::ctl::methods::{self, Method, Reply};
+use std::io::IsTerminal as _;
 
 const INTERACTIVE: Flag =
-    Flag::bool(&["interactive"], "With =false, the password is the first word of stdin").or("true");
+    Flag::bool(&["interactive"], "With =false, the password is the line on stdin").or("true");
 
 pub(super) const COMMAND: Command = Command::group("user", "Manage users", COMMANDS);
 
@@ -31,33 +32,60 @@ const COMMANDS: &[Command] = &[
     Command::new("delete NAME", 1..=1, "Delete a user", |context| Box::pin(delete(context))),
 ];
 
+fn is_interactive(context: &Context<'_>) -> bool {
+    context.line.flags.optional_bool("interactive") != Some(false)
+}
+
 fn read_password(context: &Context<'_>, name: &str) -> Result<String> {
-    if context.line.flags.optional_bool("interactive") == Some(false) {
-        let line = password::read_line(std::io::stdin().lock())?;
-        return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
+    if !is_interactive(context) {
+        return Ok(password::read_line(std::io::stdin().lock())?);
     }
     let password = password::ask(&format!("Password of {name}: "))?;
-    if password.is_empty() {
-        return Err(Error::bad_args("empty password"));
-    }
-    if password != password::ask(&format!("Type password of {name} again for confirmation: "))? {
+    if !password.is_empty()
+        && password != password::ask(&format!("Type password of {name} again for confirmation: "))?
+    {
         return Err(Error::bad_args("given passwords are different"));
     }
     Ok(password)
 }
 
+/// Makes a call with a password that [`read_password`] has returned.
+async fn store(
+    context: &Context<'_>,
+    method: Method,
+    request: &impl prost::Message,
+    new: &str,
+) -> Result<Reply> {
+    // The login may read the next line.
+    let cluster = context.cluster().await?;
+    password::check_end_of_input(new).map_err(Error::bad_args)?;
+    cluster.call(method, request).await
+}
+
 async fn add(context: &Context<'_>) -> Result {
     let (text, no_password) = (context.line.text(0)?, context.line.flags.bool("no-password"));
-    let (name, password) = match (context.line.option("new-user-password"), text.split_once(':')) {
-        _ if no_password => (text, String::new()),
-        ("", Some(("", _))) => return Err(Error::bad_args("empty user name is not allowed")),
-        ("", Some((name, password))) => (name, password.to_owned()),
-        ("", None) => (text, read_password(context, text)?),
-        (password, _) => (text, password.to_owned()),
+    let (name, given) = match (context.line.flags.text("new-user-password"), text.split_once(':')) {
+        (None | Some(""), _) if no_password => (text, Some("")),
+        (Some(_), _) if no_password => {
+            return Err(Error::bad_args("--no-password and --new-user-password are mutually exclusive"));
+        }
+        (None, Some(("", _))) => return Err(Error::bad_args("empty user name is not allowed")),
+        (None, Some((name, password))) => (name, Some(password)),
+        (password, _) => (text, password),
     };
+    let password = given.map_or_else(|| read_password(context, name), |given| Ok(given.to_owned()))?;
+    // At the terminal of etcd's tool, an empty line creates a user for a certificate.
+    let is_typed = given.is_none() && std::io::stdin().is_terminal() && !is_interactive(context);
+    let no_password = no_password || (context.defaults.is_edition && is_typed && password.is_empty());
     let options = Some(authpb::UserAddOptions { no_password });
     let request = pb::AuthUserAddRequest { name: name.to_owned(), password, options, ..Default::default() };
-    let reply = context.call(methods::USER_ADD, &request).await?;
+    if !no_password {
+        password::check_new(&request.password).map_err(Error::bad_args)?;
+    }
+    let reply = match given {
+        Some(_) => context.call(methods::USER_ADD, &request).await?,
+        None => store(context, methods::USER_ADD, &request, &request.password).await?,
+    };
     context.printer().confirm(&reply, &format_args!("User {name} created"))
 }
 
@@ -91,8 +119,9 @@ async fn list(context: &Context<'_>) -> Result {
 async fn passwd(context: &Context<'_>) -> Result {
     let name = context.line.text(0)?.to_owned();
     let password = read_password(context, &name)?;
+    password::check_new(&password).map_err(Error::bad_args)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let reply = context.call(methods::USER_CHANGE_PASSWORD, &request).await?;
+    let reply = store(context, methods::USER_CHANGE_PASSWORD, &request, &request.password).await?;
     context.printer().confirm(&reply, &"Password updated")
 }
 

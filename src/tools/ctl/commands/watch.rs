@@ -5,7 +5,7 @@ use crate::net::bootstrap::Anchor;
 use crate::net::watch_position::{bootstrapped_again, gone_back};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
-use crate::tools::cli::failure::{print_stderr, warn_of_ignored};
+use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context, MANY};
@@ -230,7 +230,6 @@ impl Watch {
             _ => return wrong("found conflicting environment key"),
         };
         let (key, range_end) = keys::range(line, args)?;
-        warn_of_ignored(args.iter().skip(2));
         let request = pb::WatchCreateRequest {
             key,
             range_end,

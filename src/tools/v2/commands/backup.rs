@@ -9,7 +9,7 @@ use crate::tools::backup;
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::Flag;
 use crate::tools::v2::command::{Command, Context};
-use crate::tools::v2::connect::{DEFAULT_ENDPOINTS, total_timeout};
+use crate::tools::v2::connect::{has_endpoints, total_timeout};
 use std::path::Path;
 
 const FLAGS: &[Flag] = &[
@@ -32,7 +32,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     };
     let client = context.unsynced_client().await?;
     let data_dir = context.command.text("data-dir").filter(|dir| !dir.is_empty()).map(Path::new);
-    let has_endpoints = client.endpoints().join(",") != DEFAULT_ENDPOINTS;
+    let has_endpoints = has_endpoints(context.globals, context.env);
     let saved =
         backup::save_to_dir(&client, has_endpoints, data_dir, Path::new(dir), total_timeout(context.globals))
             .await;

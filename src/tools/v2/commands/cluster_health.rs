@@ -1,5 +1,6 @@
 //! `cluster-health`: checks the health of every member, and that all of them are one cluster.
 
+use crate::net::bootstrap::Bootstrap;
 use crate::net::target_member::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
@@ -7,6 +8,9 @@ use crate::tools::cli::flags::Flag;
 use crate::tools::v2::command::{Command, Context};
 use crate::tools::v2::connect;
 use crate::v2_client::{Client, Error, Member};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use reqwest::Method;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -17,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long members must disagree. After an election or a change of the members, they do so for a moment.
 const DISAGREEMENT: Duration = Duration::from_secs(2);
+
+/// How long an endpoint may take to show its bootstrap.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const COMMAND: Command =
     Command::new("cluster-health", "check the health of the etcd cluster", "", |context| {
@@ -74,7 +81,7 @@ async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, 
     let is_listed = |url: &String| members.iter().any(|(member, _)| member.client_urls.contains(url));
     let unlisted = client.endpoint_names().into_iter().filter(|url| !is_listed(url));
     answering.extend(unlisted.map(|url| Asked { client: client.clone(), label: url.clone(), url }));
-    if is_split(&answering).await? || has_other_cluster {
+    if are_twins(&answering).await? || is_split(&answering).await? || has_other_cluster {
         writeln!(
             io::stdout(),
             "cluster is split: there seem to be two clusters, see SPLIT in deploy/repair.md"
@@ -146,6 +153,22 @@ fn reason(url: &str, error: &Error) -> String {
     }
 }
 
+/// Returns whether the endpoints belong to different bootstraps, and prints the evidence. Clusters from the
+/// same settings have the same IDs, and may have the same leader.
+async fn are_twins(answering: &[Asked]) -> io::Result<bool> {
+    let ask = async |Asked { client, url, label }: &Asked| {
+        let sent = client.send_raw(Method::GET, url, ("/v2/members", ""), Bytes::new());
+        let response = tokio::time::timeout(BOOTSTRAP_TIMEOUT, sent).await.ok()?.ok()?.ok()?;
+        Some((Bootstrap::shown_in(response.headers())?.id, printable(label).into_owned()))
+    };
+    let shown: Vec<_> = join_all(answering.iter().map(ask)).await.into_iter().flatten().collect();
+    let differ = shown.iter().any(|(id, _)| *id != shown[0].0);
+    for (id, label) in shown.iter().filter(|_| differ) {
+        writeln!(io::stdout(), "{label} has the bootstrap {id:x}")?;
+    }
+    Ok(differ)
+}
+
 /// The cluster as one endpoint sees it.
 #[derive(PartialEq)]
 struct View<'a> {
@@ -158,7 +181,7 @@ struct View<'a> {
 
 /// Returns whether the endpoints belong to different clusters or report so, and prints the evidence.
 async fn is_split(answering: &[Asked]) -> io::Result<bool> {
-    let look = || futures_util::future::join_all(answering.iter().map(view));
+    let look = || join_all(answering.iter().map(view));
     let views = look().await;
     let mut disagree = differ(views.iter());
     if disagree {

@@ -21,9 +21,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let client = context.client().await?;
     let response = client.get(key, &options).await;
     #[cfg(feature = "v3")]
-    let response = if crate::store::Key::parse(key.as_bytes()).as_bytes() == key.as_bytes()
-        || context.command.args.len() > 1
-    {
+    let response = if crate::store::Key::parse(key.as_bytes()).as_bytes() == key.as_bytes() {
         response
     } else {
         with_v3_key(client, key, response).await

@@ -18,7 +18,7 @@ pub(super) const COMMAND: Command =
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.key()?;
     let options = DeleteOptions {
-        prev_value: context.command.text("with-value").map(str::to_owned),
+        prev_value: context.expected_value("with-value")?,
         prev_index: Some(context.command.index("with-index")),
         dir: context.command.bool("dir"),
         recursive: context.command.bool("recursive"),

@@ -26,7 +26,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let value = context.value()?;
     let options = SetOptions {
         ttl: context.command.ttl(),
-        prev_value: context.command.text("swap-with-value").map(str::to_owned),
+        prev_value: context.expected_value("swap-with-value")?,
         prev_index: Some(context.command.index("swap-with-index")),
         ..SetOptions::default()
     };

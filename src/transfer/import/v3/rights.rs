@@ -36,7 +36,11 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
     let mut auth = Auth { enabled: users.enabled, ..Auth::default() };
     for (name, user) in &users.by_name {
         let has_password = user.options.is_none_or(|options| !options.no_password);
-        let password = if has_password { user.password.clone() } else { String::new() };
+        let password = match user.password.as_str() {
+            _ if !has_password => String::new(),
+            "" => crate::auth::UNKNOWN_HASH.to_owned(),
+            hash => hash.to_owned(),
+        };
         auth.users
             .insert(name.clone(), User { password, roles: Some(user.roles.iter().map(renamed).collect()) });
     }

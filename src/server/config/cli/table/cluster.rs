@@ -2,7 +2,7 @@
 
 use super::flag::{Flag, Group, switch, text, valued};
 use crate::server::config::ClusterState;
-use crate::server::config::cli::draft::{address, bind_address, list, number, peer_urls};
+use crate::server::config::cli::draft::{address, bind_address, number, peer_urls};
 use Group::{Cluster, Etcd04};
 
 pub(super) static CLUSTER_FLAGS: &[Flag] = &[
@@ -78,7 +78,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "3.6",
         "Client URLs of a v3 discovery service",
         |d, v| {
-            d.config.discovery_v3.endpoints = list(v);
+            d.config.discovery_v3.endpoints = crate::text::user_input::endpoint_names(v).collect();
             Ok(())
         },
     ),

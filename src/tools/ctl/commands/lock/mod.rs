@@ -29,8 +29,7 @@ const ELECTION_TTL: i64 = 60;
 const NOTES: &str = "\
 Without PROGRAM, lock prints its key and holds the lock until it gets a signal. PROGRAM gets the key in \
 ETCD_LOCK_KEY, and a fencing token in ETCD_LOCK_REV. The lock is held until all processes of PROGRAM have \
-ended. They are stopped if the lock is lost. This lock excludes 'quorate v2 lock' and 'quorate v2 elect' only \
-if NAME is a clean path, such as /locks/job.";
+ended. Its daemons are stopped when they are the last ones, and all are stopped if the lock is lost.";
 
 pub(super) const LOCK: Command =
     Command::new("lock NAME [-- PROGRAM...]", 1..=MANY, "Wait for a lock, and hold it", |context| {
@@ -53,6 +52,10 @@ pub(super) const ELECT: Command =
 
 async fn lock(context: &Context<'_>) -> Result {
     let line = &context.line;
+    // A script with an empty variable would hold the lock for ever.
+    if line.args_before_dashes == Some(line.args.len()) {
+        return Err(Error::bad_args("no program after --"));
+    }
     let program = line.args[1..].iter().map(|word| OsString::from_vec(word.to_vec())).collect();
     let ttl = match line.flags.int("ttl") {
         _ if !line.flags.has("ttl") => LOCK_TTL,
@@ -137,7 +140,7 @@ impl Candidate<'_> {
     /// Returns the keys of this process when it holds the lock.
     async fn acquire(&self, lease: i64) -> Result<pb::RangeResponse> {
         let (name, cluster) = (self.context.line.args[0].clone(), self.cluster);
-        let value = self.value.cloned().unwrap_or_else(|| job::own_name().into());
+        let value = self.value.cloned().unwrap_or_else(|| self.waiting.own_name().into());
         // Other lines of the v2 tool lock `/job` for `job`, and other v3 clients lock `job`. The path
         // comes first, because its queue also contains the queue of `/job/`.
         let path = Some(Key::parse(&name).to_bytes())

@@ -87,7 +87,8 @@ async fn run(context: &Context<'_>) -> Result {
         }
     };
     let (source, keys, copied) = (&context.lasting_cluster().await?, Keys::prefix(prefix), &Cell::new(0));
-    let destination = Cluster::new(Rc::new(destination_settings(line)?), &[line.text(0)?.to_owned()], true)?;
+    let endpoints = [line.text(0)?.to_owned()];
+    let destination = Cluster::new(Rc::new(destination_settings(line, &endpoints)?), &endpoints, true)?;
     let are_disjoint = !prefix.starts_with(new_prefix) && !new_prefix.starts_with(prefix);
     let mut mirror = Mirror {
         source,
@@ -111,7 +112,7 @@ async fn run(context: &Context<'_>) -> Result {
 }
 
 /// The destination gets the limits of the source, but never its credentials.
-fn destination_settings(line: &Line) -> Result<Settings> {
+fn destination_settings(line: &Line, endpoints: &[String]) -> Result<Settings> {
     let mut flags = Parsed::default();
     for flag in GLOBAL_FLAGS {
         let name = flag.names[0];
@@ -122,7 +123,7 @@ fn destination_settings(line: &Line) -> Result<Settings> {
         }
     }
     let (mut settings, limits) =
-        (Settings::new(&Line { flags, args: Vec::new(), args_before_dashes: None })?, &line.flags);
+        (Settings::new(&Line { flags, args: Vec::new(), args_before_dashes: None }, endpoints)?, &line.flags);
     settings.command_timeout = limits.duration("command-timeout");
     settings.dial_timeout = limits.duration("dial-timeout").unwrap_or(settings.dial_timeout);
     settings.is_debug = limits.bool("debug");

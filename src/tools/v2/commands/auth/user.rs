@@ -1,7 +1,7 @@
 //! `user add`, `get`, `list`, `remove`, `grant`, `revoke` and `passwd`.
 
 use super::{client, failure, no_arguments, report};
-use crate::tools::cli::failure::{Failure, print_stderr};
+use crate::tools::cli::failure::Failure;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::password;
 use crate::tools::cli::terminal;
@@ -34,16 +34,21 @@ fn name<'a>(context: &'a Context<'_>) -> Result<&'a str, Failure> {
     }
 }
 
+fn ask_new() -> Result<String, Failure> {
+    let password = password::ask("New password: ")?;
+    password::check_end_of_input(&password).map_err(failure)?;
+    Ok(password)
+}
+
 async fn add(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let client = client(context).await?;
-    let (name, password) = password::split(name, "New password: ")?;
-    if password.ends_with('\r') {
-        print_stderr(
-            "Warning: the password ends with a carriage return. If it is from a file, set it again with: etcdctl user passwd USER < FILE",
-        );
-    }
-    report(client.user_add(&name, &password).await, format_args!("User {name} created"))
+    let (name, password) = match name.split_once(':') {
+        Some((name, password)) => (name, password.to_owned()),
+        None => (name, ask_new()?),
+    };
+    password::check_new(&password).map_err(failure)?;
+    report(client.user_add(name, &password).await, format_args!("User {name} created"))
 }
 
 async fn get(context: &Context<'_>) -> Result<(), Failure> {
@@ -93,6 +98,9 @@ async fn revoke(context: &Context<'_>) -> Result<(), Failure> {
 async fn passwd(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let client = client(context).await?;
-    let password = password::ask("New password: ")?;
+    let password = ask_new()?;
+    password::check_new(&password).map_err(failure)?;
+    // The same request would create a missing user.
+    client.user(name).await.map_err(failure)?;
     report(client.user_add(name, &password).await, "Password updated")
 }

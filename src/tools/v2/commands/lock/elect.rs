@@ -1,6 +1,6 @@
 //! `elect`: keeps this process the leader of an election.
 
-use super::hold::{hold, release, warn_of_rival};
+use super::hold::{Claim, hold, release};
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use crate::embed::{Client, Error, Lease};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR};
@@ -62,7 +62,8 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     };
     let lease = elected.expect("only a signal ends the campaign");
     let print = |lease: &Lease| context.print(&creation(lease, value, ttl));
-    Box::pin(hold(context, lease, &mut signals, print, warn_of_rival(&client, key))).await
+    let claim = Claim { client: &client, name: key, value, waiting: &waiting, excludes_v3: false };
+    Box::pin(hold(context, lease, &claim, &mut signals, print)).await
 }
 
 /// Tells a waiting candidate who leads, or who holds a lock with this name.

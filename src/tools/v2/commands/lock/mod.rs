@@ -10,3 +10,5 @@ pub(super) mod elect;
 mod hold;
 pub(super) mod mutex;
 mod retry;
+#[cfg(feature = "v3")]
+mod v3_name;

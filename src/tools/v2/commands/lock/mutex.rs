@@ -3,7 +3,7 @@
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
 //! Directories and keys without a TTL belong to no process, so they do not count.
 
-use super::hold::{hold, release, warn_of_rival};
+use super::hold::{Claim, hold, release};
 use super::retry::{KEY_NOT_FOUND, NOT_A_DIRECTORY, RETRY, TTL, connect, retry, ttl};
 use crate::embed::{self, Lease};
 use crate::net::backoff::Backoff;
@@ -12,11 +12,12 @@ use crate::system::boot_time::BootTime;
 use crate::text::{printable, quoted};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::job::options::{AT_LEAST, AT_LEAST_MARKER, BUSY_EXIT_CODE, WAIT, WAIT_BACKGROUND};
-use crate::tools::cli::job::{Waiting, holder_name, own_name};
+use crate::tools::cli::job::{Waiting, holder_name};
 use crate::tools::cli::signals::{SIGNALED, Signals, interrupted};
 use crate::tools::cli::terminal;
 use crate::tools::v2::command::{Command, Context, Surplus};
 use crate::v2_client::{Client, Error, GetOptions, Node, Response};
+use std::cell::Cell;
 use std::io::Write as _;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -31,9 +32,10 @@ pub(in crate::tools::v2::commands) const COMMAND: Command =
     .description(
         "Waiting processes get the lock in order of arrival. Each has a key in the\n   \
          directory <key>. The lock is held until the command and all its background\n   \
-         processes have exited. The tool exits with the command's exit code. If the\n   \
-         lock cannot be refreshed, the processes get SIGTERM, and SIGKILL before it\n   \
-         expires. If its key is deleted, they get SIGTERM, and SIGKILL a second later.\n   \
+         processes have exited. Its daemons are stopped when they are the last ones.\n   \
+         The tool exits with the command's exit code. If the lock cannot be refreshed,\n   \
+         the processes get SIGTERM, and SIGKILL before it expires. If its key is\n   \
+         deleted, they get SIGTERM, and SIGKILL a second later.\n   \
          Without a command, the lock is held until CTRL+C.\n\n   \
          The command finds the name of its key in ETCD_LOCK_KEY, and a fencing token\n   \
          in ETCD_LOCK_REV: a number that is higher for each owner.\n\n   \
@@ -49,7 +51,15 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let waiting = Waiting::new(dir, &context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
     let give_up = CancellationToken::new();
     let (library, ttl) = (embed::Client::over_http(client.clone()), Duration::from_secs(ttl(context)?));
-    let queue = Queue { client, library: library.clone(), dir, ttl, waiting, give_up: &give_up };
+    let queue = Queue {
+        client,
+        library: library.clone(),
+        dir,
+        ttl,
+        waiting,
+        give_up: &give_up,
+        may_have_twin: Cell::new(false),
+    };
 
     let mut own = None;
     let acquired = signals.attempt(Box::pin(queue.wait_for_lock(&mut own)), &give_up).await;
@@ -58,14 +68,10 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let own_index = lease.created_index();
     let outcome = if acquired.is_ok() {
         let print = |lease: &Lease| Ok(writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?);
-        let rival = async {
-            // With a clean path, v3 clients wait in the same directory.
-            if is_clean_path(dir.as_bytes()) {
-                return std::future::pending().await;
-            }
-            warn_of_rival(&library, dir).await
-        };
-        Box::pin(hold(context, lease, &mut signals, print, rival)).await
+        // With a clean path, v3 clients wait in the same directory.
+        let (waiting, excludes_v3) = (&queue.waiting, is_clean_path(dir.as_bytes()));
+        let claim = Claim { client: &library, name: dir, value: &waiting.own_name(), waiting, excludes_v3 };
+        Box::pin(hold(context, lease, &claim, &mut signals, print)).await
     } else {
         release(&lease).await;
         acquired
@@ -84,6 +90,8 @@ struct Queue<'a> {
     waiting: Waiting,
     /// Cancelled after a signal.
     give_up: &'a CancellationToken,
+    /// Whether a request whose response was lost may have created another key of this process.
+    may_have_twin: Cell<bool>,
 }
 
 impl Queue<'_> {
@@ -116,7 +124,11 @@ impl Queue<'_> {
         let mut backoff = RETRY;
         loop {
             let sent = BootTime::now();
-            match self.client.create_in_order(self.dir, &own_name(), Some(self.ttl.as_secs())).await {
+            match self
+                .client
+                .create_in_order(self.dir, &self.waiting.own_name(), Some(self.ttl.as_secs()))
+                .await
+            {
                 Ok(Response { node, .. }) => {
                     return Ok(Lease::new(self.library.clone(), node.into(), self.ttl, sent));
                 }
@@ -129,7 +141,10 @@ impl Queue<'_> {
                         format_args!("{stderr}{advice}: quorate ctl lock {name} -- COMMAND"),
                     ));
                 }
-                Err(error) => self.retry(error, self.waiting.deadline, &mut backoff).await?,
+                Err(error) => {
+                    self.may_have_twin.set(true);
+                    self.retry(error, self.waiting.deadline, &mut backoff).await?;
+                }
             }
         }
     }
@@ -152,10 +167,14 @@ impl Queue<'_> {
             };
 
             if place > 0 {
-                self.waiting
-                    .blocked_by(&holder_name(&keys[0].key, keys[0].value.as_deref().unwrap_or_default()))?;
                 // The connection may be broken, so the state is checked again after some time.
-                let until = self.waiting.next_check().min(BootTime::now() + self.ttl);
+                let mut until = BootTime::now() + self.ttl;
+                // Others may have skipped the job because of the twin, so this process must not skip it too.
+                let holder = keys[0].value.as_deref().unwrap_or_default();
+                if !(self.may_have_twin.get() && holder == self.waiting.own_name()) {
+                    self.waiting.blocked_by(&holder_name(&keys[0].key, holder))?;
+                    until = until.min(self.waiting.next_check());
+                }
                 // Only the next process in the queue wakes up when a key is deleted.
                 self.library.next_change(&keys[place - 1].key, index, until).await;
                 continue;

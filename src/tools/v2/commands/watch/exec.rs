@@ -8,7 +8,7 @@ use super::{AFTER_INDEX, watch_options};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::flags::{Flag, Parsed};
 use crate::tools::cli::terminal;
-use crate::tools::v2::command::{Command, Context};
+use crate::tools::v2::command::{Command, Context, Surplus};
 use crate::v2_client::Response;
 use std::io;
 use std::process::Stdio;
@@ -26,7 +26,8 @@ pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
     "<key> -- <command> [args...]",
     |context| Box::pin(run(context)),
 )
-.flags(&[AFTER_INDEX, Flag::bool(&["recursive", "r"], "watch all values for key and child keys")]);
+.flags(&[AFTER_INDEX, Flag::bool(&["recursive", "r"], "watch all values for key and child keys")])
+.surplus(Surplus::Program);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let (key, command) = split(&context.command)
@@ -45,12 +46,13 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
 
 /// Splits the arguments into the key and the command.
 ///
-/// The help documents `KEY -- COMMAND...`. Without `--` after the first argument, the last argument
+/// The help documents `KEY -- COMMAND...`. Without an argument before `--`, the last argument
 /// is the key, as in etcd's tool.
 fn split(parsed: &Parsed) -> Option<(&str, &[String])> {
     let (key, command) = match parsed.args_before_dashes {
         Some(1) => parsed.args.split_first()?,
-        _ => parsed.args.split_last()?,
+        None | Some(0) => parsed.args.split_last()?,
+        Some(_) => return None,
     };
     (!command.is_empty()).then_some((key.as_str(), command))
 }
@@ -128,6 +130,7 @@ mod tests {
             ("-- cmd a /k", Some(("/k", vec!["cmd", "a"]))),
             ("cmd a /k", Some(("/k", vec!["cmd", "a"]))),
             ("cmd -c x /k", Some(("/k", vec!["cmd", "-c", "x"]))),
+            ("/k /j -- cmd", None),
             ("/k", None),
             ("/k --", None),
             ("", None),
