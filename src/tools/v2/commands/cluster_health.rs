@@ -81,7 +81,8 @@ async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, 
     let is_listed = |url: &String| members.iter().any(|(member, _)| member.client_urls.contains(url));
     let unlisted = client.endpoint_names().into_iter().filter(|url| !is_listed(url));
     answering.extend(unlisted.map(|url| Asked { client: client.clone(), label: url.clone(), url }));
-    if are_twins(&answering).await? || is_split(&answering).await? || has_other_cluster {
+    let has_twins = are_twins(&answering).await?;
+    if is_split(&answering).await? || has_twins || has_other_cluster {
         writeln!(
             io::stdout(),
             "cluster is split: there seem to be two clusters, see SPLIT in deploy/repair.md"
