@@ -67,6 +67,8 @@ def arguments(ctx):
         (r"printf '\ndel /a /z\n\n\n' | quorate ctl txn", "add --range"),
         (r"printf '\nput /k hello world\n\n\n' | quorate ctl txn", "put /k hello world"),
         (r"""printf 'value("/k") = "old" and mod("/k") = "1"\n\ndel /k\n\n\n' | quorate ctl txn""", "malformed comparison"),
+        (r"printf '\nput /k v\n\n\ndel /j\n\n' | quorate ctl txn", "after the third part"),
+        ("etcdctl set /k v --ttl -5", "must not be negative"),
         ("ETCDCTL_API=v3 etcdctl rm /k", "unsupported API version"),
         ("quorate limit --prefix '/a/*' --keys 1", "no pattern"),
         ("quorate version now", "now"),

@@ -136,7 +136,7 @@ impl Parsed {
         self.int(name).cast_unsigned()
     }
 
-    /// The value of `--ttl` in seconds. As in etcd's tool, zero and negative numbers mean no TTL.
+    /// The value of `--ttl` in seconds. As in etcd's tool, zero means no TTL.
     pub(crate) fn ttl(&self) -> Option<u64> {
         u64::try_from(self.int("ttl")).ok().filter(|&ttl| ttl > 0)
     }

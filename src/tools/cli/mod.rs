@@ -9,5 +9,6 @@ pub(super) mod job;
 pub(super) mod password;
 mod process_table;
 pub(super) mod signals;
+pub(super) mod surplus_input;
 pub(super) mod terminal;
 pub(super) mod upgrade;

@@ -1,16 +1,12 @@
 //! Asks for passwords, and refuses those that were emptied or cut by accident.
 
 use super::failure::{BAD_ARGS, Failure};
+use super::surplus_input::has_more_lines;
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal as _, Write};
-use std::sync::mpsc;
-use std::time::Duration;
 
 /// Upper bound of a line with a password, in bytes. An input without line ends must not fill the memory.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-
-/// How long the tool waits for the end of stdin after a new password. A program may keep its pipe open.
-const NEXT_LINE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Editors on Windows write this character at the start of a file.
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -56,16 +52,7 @@ pub(crate) fn check_new(password: &str) -> Result<(), &'static str> {
 
 /// Fails if a pipe or a file goes on after a new password, except with its confirmation.
 pub(crate) fn check_end_of_input(password: &str) -> Result<(), &'static str> {
-    if io::stdin().is_terminal() {
-        return Ok(());
-    }
-    let (sender, receiver) = mpsc::channel();
-    _ = std::thread::Builder::new().spawn(move || sender.send(read_line(io::stdin().lock()).ok()));
-    match receiver.recv_timeout(NEXT_LINE_TIMEOUT) {
-        Ok(Some(line)) if line.is_empty() || line == password => Ok(()),
-        Ok(_) => Err("a password has one line, but stdin has more"),
-        Err(_) => Ok(()),
-    }
+    if has_more_lines(password) { Err("a password has one line, but stdin has more") } else { Ok(()) }
 }
 
 fn read_hidden() -> io::Result<String> {

@@ -85,7 +85,7 @@ async fn run_command(
     }
 }
 
-/// Fails if the command would ignore a word, or take a mistyped flag for an argument.
+/// Fails if the command would ignore a word or a TTL, or take a mistyped flag for an argument.
 fn check_arguments(command: &Command, parsed: &Parsed) -> Result<(), Failure> {
     let own = match (parsed.args_before_dashes, command.surplus) {
         (Some(count), _) => count,
@@ -98,6 +98,10 @@ fn check_arguments(command: &Command, parsed: &Parsed) -> Result<(), Failure> {
         let flag = word.split('=').next().unwrap_or_default();
         let text = format!("unknown flag {flag}. If it is an argument, write -- before it");
         return Err(Failure::error(BAD_ARGS, text));
+    }
+    // A script may have computed the time until a moment that has passed. The key would never expire.
+    if parsed.int("ttl") < 0 {
+        return Err(Failure::error(BAD_ARGS, "--ttl must not be negative"));
     }
     match command.surplus {
         Surplus::RefusedAfter(count) => refuse_surplus(&parsed.args, count),

@@ -51,7 +51,6 @@ pub(crate) const LINES: &[&str] = &[
     "set /multi 'line 1\nline 2'",
     "get /multi",
     "set /a b --ttl 0",
-    "set /a b --ttl -5",
     "set /a b --ttl 0x258",
     "set /a b --ttl=6_00",
     // Formats.
@@ -241,6 +240,7 @@ pub(crate) const REFUSED: &[(&str, &str)] = &[
     ("get /a --bogus", "unknown flag --bogus"),
     ("get /a -o json", "unknown flag -o"),
     ("set /a -v", "unknown flag -v"),
+    ("set /a b --ttl -5", "must not be negative"),
     ("-o bogus get /a", "Unsupported output format"),
     ("cluster-health extra", "too many arguments"),
 ];

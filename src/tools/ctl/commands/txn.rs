@@ -6,6 +6,7 @@ use crate::proto::v3::etcdserverpb::compare::{CompareResult, CompareTarget, Targ
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::etcdserverpb::response_op::Response;
 use crate::tools::cli::flags::Flag;
+use crate::tools::cli::surplus_input::has_more_lines;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_INPUT, Error, Result};
 use crate::tools::ctl::line::Line;
@@ -62,6 +63,13 @@ async fn run(context: &Context<'_>) -> Result {
                 (_, line) => request.failure.push(operation(line, context.defaults)?),
             }
         }
+    }
+    drop(input);
+    if has_more_lines("") {
+        return Err(Error::new(
+            BAD_INPUT,
+            "the input goes on after the third part; each empty line ends a part",
+        ));
     }
     let reply = cluster.call(methods::TXN, &request).await?;
     if !printer.is_text() {

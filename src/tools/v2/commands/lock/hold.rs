@@ -73,7 +73,7 @@ impl Held {
         signals: &mut Signals,
     ) -> Result<bool, Failure> {
         let Claim { client, name, value, waiting, .. } = *claim;
-        let v3_name = V3Name { client: client.v3(), name, value, waiting };
+        let v3_name = V3Name { v2: client, client: client.v3(), name, value, waiting };
         let acquired = Box::pin(v3_name.acquire(self.lease.ttl(), options::at_least(&context.command)));
         self.v3_name = tokio::select! {
             biased;

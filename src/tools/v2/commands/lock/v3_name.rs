@@ -18,6 +18,7 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(500);
 
 pub(super) struct V3Name<'a> {
+    pub(super) v2: &'a crate::embed::Client,
     pub(super) client: Client,
     pub(super) name: &'a str,
     pub(super) value: &'a str,
@@ -50,7 +51,7 @@ impl V3Name<'_> {
 
     /// Fails if `--wait` has ended. The process then leaves no key in the queue.
     async fn is_usable(&self) -> Result<bool, Failure> {
-        let mut backoff = RETRY;
+        let (mut backoff, mut v2_has_answered) = (RETRY, false);
         loop {
             match self.client.leader(self.name).await {
                 Ok(None) => return Ok(true),
@@ -60,6 +61,13 @@ impl V3Name<'_> {
                     return self.waiting.blocked_by(&holder_name(holder.key, holder.value)).map(|()| true);
                 }
                 Err(Error::NoQuorum(_)) => sleep(backoff.pause()).await,
+                // A member may have failed, or a proxy may pass only v2. The second try tells them apart.
+                Err(error) if error.is_transient() && !v2_has_answered => {
+                    v2_has_answered = !self.v2.get(self.name).await.is_err_and(|error| error.is_transient());
+                    if !v2_has_answered {
+                        sleep(backoff.pause()).await;
+                    }
+                }
                 // The cluster may have no v3 API, or the user no permission for these keys.
                 Err(_) => return Ok(false),
             }
