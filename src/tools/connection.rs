@@ -6,6 +6,7 @@
 use super::cli::failure::print_warning;
 use super::cli::flags::is_false;
 use super::cli::password;
+use crate::net::tcp;
 use crate::text::user_input;
 use crate::tls::ClientFiles;
 use crate::v2_client::{Client, Error};
@@ -14,7 +15,6 @@ use reqwest::{Method, StatusCode};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 pub(super) const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:4001";
@@ -84,7 +84,8 @@ pub(super) fn environment(name: &str) -> Option<String> {
 /// An etcd on the second port may run beside a member that is down, and must not get its writes.
 pub(super) async fn local_endpoint() -> Option<&'static str> {
     let (own, of_etcd) = LOCAL_ENDPOINTS.split_once(',')?;
-    if !matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(own.strip_prefix("http://")?)).await, Ok(Err(_))) {
+    let address = own.strip_prefix("http://")?.parse().ok()?;
+    if !matches!(timeout(PROBE_TIMEOUT, tcp::connect(&[address])).await, Ok(Err(_))) {
         return Some(own);
     }
     let client = Client::builder().build([of_etcd]).ok()?;

@@ -1,6 +1,7 @@
 //! `user add`, `get`, `list`, `remove`, `grant`, `revoke` and `passwd`.
 
 use super::{client, failure, no_arguments, report};
+use crate::auth::AuthError;
 use crate::tools::cli::failure::Failure;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::password;
@@ -40,6 +41,14 @@ fn ask_new() -> Result<String, Failure> {
     Ok(password)
 }
 
+fn check_new(name: &str, password: &str) -> Result<(), Failure> {
+    // The words are those of etcd's tool.
+    if password.is_empty() {
+        return Err(failure(AuthError::EmptyPassword(name.to_owned())));
+    }
+    password::check_new(password).map_err(failure)
+}
+
 async fn add(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let client = client(context).await?;
@@ -47,7 +56,7 @@ async fn add(context: &Context<'_>) -> Result<(), Failure> {
         Some((name, password)) => (name, password.to_owned()),
         None => (name, ask_new()?),
     };
-    password::check_new(&password).map_err(failure)?;
+    check_new(name, &password)?;
     report(client.user_add(name, &password).await, format_args!("User {name} created"))
 }
 
@@ -99,7 +108,7 @@ async fn passwd(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let client = client(context).await?;
     let password = ask_new()?;
-    password::check_new(&password).map_err(failure)?;
+    check_new(name, &password)?;
     // The same request would create a missing user.
     client.user(name).await.map_err(failure)?;
     report(client.user_add(name, &password).await, "Password updated")
