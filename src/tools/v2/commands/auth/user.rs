@@ -1,7 +1,6 @@
 //! `user add`, `get`, `list`, `remove`, `grant`, `revoke` and `passwd`.
 
 use super::{client, failure, no_arguments, report};
-use crate::auth::AuthError;
 use crate::tools::cli::failure::Failure;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::password;
@@ -44,7 +43,7 @@ fn ask_new() -> Result<String, Failure> {
 fn check_new(name: &str, password: &str) -> Result<(), Failure> {
     // The words are those of etcd's tool.
     if password.is_empty() {
-        return Err(failure(AuthError::EmptyPassword(name.to_owned())));
+        return Err(failure(format_args!("auth: Cannot create user {name} with an empty password")));
     }
     password::check_new(password).map_err(failure)
 }
