@@ -13,6 +13,7 @@ pub(crate) mod frames;
 #[cfg(feature = "server")]
 pub(crate) mod import;
 pub mod migration;
+mod moment;
 pub(crate) mod point;
 pub(crate) mod progress;
 pub(crate) mod report;

@@ -1,7 +1,6 @@
 """`quorate archive`, and what `quorate check` and `quorate restore --until` make of its directory."""
 
 import contextlib
-import glob
 import gzip
 import itertools
 import json
@@ -385,29 +384,41 @@ def rollback(ctx):
 
 @check("archive-remembers-its-retention")
 def remembered_retention(ctx):
-    """Only the first start has `--keep`. The clocks of the member and the archiver jump between the starts."""
-    (member,) = ctx.static_cluster(1, start=False)
-    [library] = glob.glob("/usr/lib/*/faketime/libfaketime.so.1")
+    """Only the first start has `--keep`."""
+    members = ctx.static_cluster(1)
+    Archiver(ctx, members, "--keep", "2s").catch_up().process.stop()
+    revision = Client(members[0]).put("/key", "v")
+    archiver = Archiver(ctx, members)
+    deletion = f"(revision {revision}), because the retention is 2s"
+    eventually(lambda: deletion in archiver.process.output(), PATIENCE, "the points before the put expire")
+    archiver.process.stop()
+    expect_equal(archiver.runs()[0][0][1], revision, "the oldest revision")
 
-    def run_on_day(day, *options):
-        """Returns the oldest revision of the archive afterwards, and the lines about deletions."""
-        member.env = {"LD_PRELOAD": library, "FAKETIME": f"+{day}d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-        ctx.wait_healthy([member.start()])
-        client = Client(member)
-        client.put("/day", str(day))
-        archiver = Archiver(ctx, [member], *options, env=member.env)
-        eventually(lambda: "saved a base" in archiver.process.output(), PATIENCE, f"a base on day {day}")
-        # The archiver deletes before it asks for further entries.
-        revision = client.put("/day", "over")
-        eventually(lambda: any(last >= revision for _, (_, last) in archiver.runs()), PATIENCE, "the archive has the last put", 0.3)
-        archiver.process.stop()
-        member.stop()
-        return archiver.runs()[0][0][1], re.findall(r"deleting the points before .*", archiver.process.output())
 
-    first, _ = run_on_day(0, "--keep", "30d")
-    for day in (10, 20):
-        expect_equal(run_on_day(day), (first, []), f"the oldest revision and the deletions on day {day}")
-    oldest, deletions = run_on_day(45)
-    expect(oldest > first and len(deletions) == 1, f"on day 45, the oldest revision is {oldest} after {deletions}")
-    expect(deletions[0].endswith(f"(revision {oldest}), because the retention is 30d"), f"the log says {deletions}")
-    expect_equal(restored_keys(ctx, ctx.dir / "archive", oldest)[1]["/day"]["value"], "10", "the oldest point")
+@check("archive-refusal-changes-nothing", timeout=300)
+def refusal(ctx):
+    """Each command has a shorter retention than the archive."""
+    [member] = members = ctx.static_cluster(1)
+    archiver = Archiver(ctx, members, "--keep", "6s")
+    eventually(lambda: archiver.process.output().count("saved a base") >= 3, PATIENCE, "three bases")
+    archiver.process.stop()
+    (archiver.dir / "run-000001/base-1.gz").write_text("unfinished")
+    before = {path: path.read_bytes() for path in archiver.dir.rglob("*") if path.is_file()}
+
+    def expect_refusal(says, *options, directory=archiver.dir):
+        quorate(ctx, "archive", directory, "--keep", "1s", *options, code=1, says=says)
+        after = {path: path.read_bytes() for path in archiver.dir.rglob("*") if path.is_file()}
+        expect_equal([path for path in before | after if before.get(path) != after.get(path)], [], f"the changed files after {says!r}")
+
+    other = ctx.member("other", "--name", "other", *ctx.urls()).start()
+    ctx.wait_healthy([other], PATIENCE)
+    expect_refusal("use another directory", *endpoints([other]))
+    expect_refusal("cannot listen", *endpoints(members), "--listen-metrics", other.address)
+    Client(other).enable_users()
+    expect_refusal("the role root", *endpoints([other]), directory=ctx.dir / "new")
+    expect(not (ctx.dir / "new").exists(), "a refused command has created its directory")
+
+    member.kill()
+    shutil.rmtree(member.data)
+    ctx.wait_healthy([member.start()], PATIENCE)
+    expect_refusal("another history", *endpoints(members))

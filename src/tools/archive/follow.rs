@@ -2,6 +2,7 @@
 
 use super::metrics::Lag;
 use crate::proto::archive::{Base, Chunk};
+use crate::proto::state::Head;
 use crate::text::printable;
 use crate::tools::backup::PART_BYTES;
 use crate::tools::remote::{IDLE_TIMEOUT, Remote, Unserved};
@@ -41,7 +42,7 @@ const SMALL_CHUNK_BYTES: usize = 1 << 20;
 struct BaseJob {
     run_number: u64,
     file: PathBuf,
-    thread: JoinHandle<Result<Base, String>>,
+    thread: JoinHandle<Result<Head, String>>,
 }
 
 pub(super) struct Follower {
@@ -97,8 +98,6 @@ impl Follower {
 
     /// Returns the pause before the next step.
     async fn step(&mut self) -> Result<Duration, Failure> {
-        // The points before the loss of a cluster stay, however long that is ago.
-        self.writer.expire(now_ms().min(self.writer.newest_ms), log)?;
         // A base counts only when a later chunk shows that the cluster still has the same history.
         let has_base = self.base.as_ref().is_some_and(|job| job.thread.is_finished());
         let asked = Instant::now();
@@ -113,6 +112,8 @@ impl Follower {
             self.end_run();
             return Ok(PAUSE);
         }
+        // This comes first, so that a shorter retention frees a full disk.
+        self.writer.expire(log)?;
         self.writer.append(&chunk)?;
         if has_base {
             self.finish_base()?;
@@ -192,7 +193,7 @@ impl Follower {
     }
 
     fn begin_base(&mut self) -> Result<(), Failure> {
-        if self.base.is_some() || Instant::now() < self.next_base || !self.writer.needs_base(now_ms()) {
+        if self.base.is_some() || Instant::now() < self.next_base || !self.writer.needs_base() {
             return Ok(());
         }
         let (file, query) = (self.writer.begin_base(), self.cluster_query() + "&base=true");
@@ -209,9 +210,9 @@ impl Follower {
             return Ok(());
         };
         match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
-            Ok(base) => {
-                self.writer.add_base(&file, run_number, base)?;
-                log(&format!("saved a base at revision {}", base.revision));
+            Ok(head) => {
+                self.writer.add_base(&file, run_number, &head)?;
+                log(&format!("saved a base at revision {}", Base::of(&head).revision));
             }
             Err(reason) => {
                 log(&format!("could not save a base: {reason}"));
@@ -224,11 +225,11 @@ impl Follower {
     }
 }
 
-async fn save_base(remote: &Remote, query: &str, path: &Path) -> Result<Base, Failure> {
+async fn save_base(remote: &Remote, query: &str, path: &Path) -> Result<Head, Failure> {
     let (mut file, mut pace) = (BackupFile::create(path)?, Pace::default());
     let mut response = remote.send(Method::GET, query, Bytes::new(), IDLE_TIMEOUT).await?;
     while let Some(piece) = remote.piece(&mut response).await? {
         piece.chunks(PART_BYTES).try_for_each(|part| pace.run(|| file.write(part)))?;
     }
-    Ok(Base::of(&file.finish()?.head))
+    Ok(file.finish()?.head)
 }

@@ -60,7 +60,9 @@ fn check_runs(runs: &[Run]) -> Report {
         let state = if report.problems.len() > known { ", with damage" } else { "" };
         let point = |(ms, revision)| format!("{} (revision {revision})", show_time(ms));
         let from = point((first.wall_ms, first.revision));
-        let to = point((confirmed.wall_ms, confirmed.revision).max((newest.wall_ms, newest.revision)));
+        // The revision shows which is later, because a clock may have been wrong.
+        let last = confirmed.filter(|confirmed| confirmed.revision >= newest.revision);
+        let to = point(last.map_or((newest.wall_ms, newest.revision), |last| (last.wall_ms, last.revision)));
         report.lines.push(format!("{name}: cluster {:x} from {from} to {to}{state}", run.end.cluster_id));
         if let Some(before) = previous_end.replace(to) {
             report.problems.push(format!("{GAP}: the points between {before} and {from} are missing"));
@@ -83,8 +85,8 @@ pub(super) fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
 }
 
 /// Returns the last confirmation. The numbers of the frames show that none is missing between the others.
-fn check_log(run: &Run, problems: &mut Vec<String>) -> Confirmation {
-    let (mut confirmed, mut progress) = (Confirmation::default(), Progress::new("verifying the log"));
+fn check_log(run: &Run, problems: &mut Vec<String>) -> Option<Confirmation> {
+    let (mut confirmed, mut progress) = (None, Progress::new("verifying the log"));
     if let Some(first) = run.segments.first().filter(|first| first.first_frame > run.end.first_frame) {
         problems.push(format!("the file before {} is missing", first.path(&run.dir).display()));
     }
@@ -92,7 +94,7 @@ fn check_log(run: &Run, problems: &mut Vec<String>) -> Confirmation {
         match chunk {
             Ok(chunk) => {
                 progress.add(chunk.encoded_len());
-                confirmed = chunk.confirmation.unwrap_or(confirmed);
+                confirmed = chunk.confirmation.or(confirmed);
             }
             Err(damage) => problems.push(damage.to_string()),
         }

@@ -22,6 +22,10 @@ impl Lineage {
         Self { incarnations, revision: base.revision, bootstrap: bootstrap_of(&foundings), ..Self::default() }
     }
 
+    pub(super) fn has_other_bootstrap(&self, later: &Self) -> bool {
+        self.bootstrap != 0 && later.bootstrap != 0 && self.bootstrap != later.bootstrap
+    }
+
     /// Says why `later` belongs to another history.
     pub(super) fn break_before(&self, later: &Self) -> Option<String> {
         let is_new = |(id, old): (&u64, &u64)| {
@@ -31,7 +35,7 @@ impl Lineage {
             return Some("its members were wiped or restored".to_owned());
         }
         // All members may have been replaced before the wipe.
-        if self.bootstrap != 0 && later.bootstrap != 0 && self.bootstrap != later.bootstrap {
+        if self.has_other_bootstrap(later) {
             return Some("it was bootstrapped again".to_owned());
         }
         if later.skipped_after < self.revision && self.revision < later.skipped_until {

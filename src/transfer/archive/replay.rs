@@ -6,12 +6,14 @@ use crate::proto::archive::{Base, Chunk, Confirmation};
 use crate::replica::{COMMAND_VERSION, State, clocks_of};
 use crate::store::{ClusterTime, HistoryLimits};
 use crate::transfer::backup::{BackupError, BackupReader};
+use crate::transfer::moment::{Moment, Reading};
 use crate::transfer::point::{Point, show_time};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use crate::transfer::tokens;
 use prost::Message as _;
 use raft::eraftpb::Entry;
+use std::cell::Cell;
 use std::path::Path;
 
 /// No command depends on the histories.
@@ -34,7 +36,12 @@ pub fn state_at(archive: &Path, point: Point) -> Result<State, BackupError> {
         warn(&format!("{} has no base, so the latest point is before it", last.dir.display()));
     }
     let is_before = |base: &&Base| point.includes(base.revision, base.wall_ms);
-    let Some(run) = runs.iter().rfind(|run| run.end.bases.iter().any(|base| is_before(&base))) else {
+    let bases = runs.iter().flat_map(|run| run.end.bases.iter().map(move |base| (run, base)));
+    // A base from a wrong clock can be last, although it is not the nearest one.
+    let nearness = |base: &Base| if matches!(point, Point::Time(_)) { base.wall_ms } else { 0 };
+    let Some((run, nearest)) =
+        bases.filter(|(_, base)| is_before(base)).max_by_key(|(_, base)| nearness(base))
+    else {
         if let Some(damage) = runs.into_iter().find_map(|run| run.lost_end) {
             return Err(damage);
         }
@@ -45,7 +52,8 @@ pub fn state_at(archive: &Path, point: Point) -> Result<State, BackupError> {
     }
     // A base of the revision itself may contain later changes of leases and users.
     let is_exact = |base: &&Base| point == Point::Revision(base.revision);
-    let earlier = run.end.bases.iter().filter(is_before).filter(|base| !is_exact(base)).rev();
+    let earlier = run.end.bases.iter().rev().skip_while(|base| *base != nearest);
+    let earlier = earlier.filter(is_before).filter(|base| !is_exact(base));
     let mut failure: Option<BackupError> = None;
     for base in earlier.chain(run.end.bases.iter().filter(is_exact)) {
         if let Some(damage) = &failure {
@@ -88,6 +96,32 @@ pub(super) fn load(run: &Run, base: &Base) -> Result<State, BackupError> {
     }
 }
 
+/// What ends a replay.
+#[derive(Clone, Copy)]
+enum Goal {
+    Revision(i64),
+    Time(u64, Moment),
+    End,
+}
+
+/// Searches the log after a base for the clocks around a time.
+fn find_moment(run: &Run, base: &Base, ms: u64) -> Moment {
+    // Confirmations have the clock of any member. Only the last one counts, because no entry may follow a wrong one.
+    let last = Cell::new(None);
+    let chunks = run.chunks(run.segment_after(base).unwrap_or(0)).filter_map(Result::ok);
+    let entries = chunks.flat_map(|chunk| {
+        last.set(chunk.confirmation.or(last.get()));
+        chunk.entries
+    });
+    let confirmed = std::iter::once_with(|| last.get().as_ref().map(Reading::of)).flatten();
+    Moment::find(ms, entries.map(|entry| reading_of(&entry.at(0))).chain(confirmed))
+}
+
+fn reading_of(entry: &Entry) -> Reading {
+    let (wall_ms, cluster_ms) = clocks_of(entry);
+    Reading { wall_ms, cluster_ms }
+}
+
 /// The inner error says where the run ends.
 ///
 /// A confirmation shows that the archive has a time, but it is by the clock of any member. So the replay
@@ -98,6 +132,11 @@ fn replay(
     mut state: State,
     point: Point,
 ) -> Result<Result<State, String>, BackupError> {
+    let goal = match point {
+        Point::Revision(revision) => Goal::Revision(revision),
+        Point::Time(ms) => Goal::Time(ms, find_moment(run, base, ms)),
+        Point::Latest => Goal::End,
+    };
     let (mut progress, mut reached_ms) = (Progress::new("applying the log"), base.wall_ms);
     // The cluster time at the point, once the archive is known to have it.
     let mut time = (point == Point::Time(base.wall_ms)).then_some(state.time);
@@ -126,11 +165,11 @@ fn replay(
         progress.add(chunk.encoded_len());
         let damaged = |reason: String| BackupError::damaged(&run.dir, reason);
         let before = state.clone();
-        if apply(&mut state, &chunk, point, &mut time).map_err(damaged)? {
+        if apply(&mut state, &chunk, goal, &mut time).map_err(damaged)? {
             confirm(before, std::iter::once(chunk).chain(chunks.map_while(Result::ok))).map_err(damaged)?;
             break;
         }
-        reached_ms = reached_ms.max(chunk.confirmation.map_or(0, |confirmation| confirmation.wall_ms));
+        reached_ms = chunk.confirmation.map_or(reached_ms, |confirmation| confirmation.wall_ms);
     }
     // TTLs count from the point, not from the last entry before it.
     state.time = state.time.max(time.unwrap_or_default());
@@ -140,7 +179,7 @@ fn replay(
 /// Continues to the next confirmation, which shows that the entries up to the point fit the base.
 fn confirm(mut state: State, chunks: impl Iterator<Item = Chunk>) -> Result<(), String> {
     for chunk in chunks {
-        apply(&mut state, &chunk, Point::Latest, &mut None)?;
+        apply(&mut state, &chunk, Goal::End, &mut None)?;
         if chunk.confirmation.is_some() {
             break;
         }
@@ -167,39 +206,39 @@ pub(super) fn check_confirmation(state: &State, chunk: &Chunk) -> Result<Option<
     Ok(confirmation)
 }
 
-/// Applies the entries of a chunk that come before `point`. Returns whether it has found a later one, or
+/// Applies the entries of a chunk that come before `goal`. Returns whether it has found a later one, or
 /// the revision. The first clocks after a point in time set `time`.
 fn apply(
     state: &mut State,
     chunk: &Chunk,
-    point: Point,
+    goal: Goal,
     time: &mut Option<ClusterTime>,
 ) -> Result<bool, String> {
-    let mut note = |later_by_ms: u64, cluster_ms: u64| {
-        time.get_or_insert(ClusterTime(cluster_ms.saturating_sub(later_by_ms).min(COUNTER_MAX)));
+    let mut note = |ms: u64, later: Reading| {
+        let cluster_ms = later.cluster_ms.saturating_sub(later.wall_ms.saturating_sub(ms));
+        time.get_or_insert(ClusterTime(cluster_ms.min(COUNTER_MAX)));
     };
     for entry in entries_after(chunk, state.applied.index)? {
         let entry = tokens::with_names_of(&state.store, entry);
-        match point {
-            Point::Latest => state.replay(&[entry])?,
-            Point::Revision(revision) => state.replay_until(&entry, revision)?,
-            Point::Time(ms) => match clocks_of(&entry) {
-                (wall_ms, cluster_ms) if wall_ms > ms => {
-                    note(wall_ms - ms, cluster_ms);
+        match goal {
+            Goal::Revision(revision) => {
+                state.replay_until(&entry, revision)?;
+                if state.store.revision() == revision {
                     return Ok(true);
                 }
-                _ => state.replay(&[entry])?,
-            },
-        }
-        if point == Point::Revision(state.store.revision()) {
-            return Ok(true);
+            }
+            Goal::Time(ms, moment) if !moment.includes(reading_of(&entry)) => {
+                note(ms, reading_of(&entry));
+                return Ok(true);
+            }
+            Goal::Time(..) | Goal::End => state.replay(&[entry])?,
         }
     }
-    if let Some(Confirmation { wall_ms, cluster_ms, .. }) = check_confirmation(state, chunk)?
-        && let Point::Time(ms) = point
-        && ms <= wall_ms
+    if let Some(confirmed) = check_confirmation(state, chunk)?.as_ref().map(Reading::of)
+        && let Goal::Time(ms, moment) = goal
+        && (confirmed.wall_ms == ms || (confirmed.wall_ms > ms && !moment.includes(confirmed)))
     {
-        note(wall_ms - ms, cluster_ms);
+        note(ms, confirmed);
     }
     Ok(false)
 }

@@ -1,12 +1,20 @@
 //! How long an archive keeps its points.
 //!
 //! The archive remembers the last retention that was given, so that a start without one deletes nothing early.
+//!
+//! A wall clock that is wrong for a moment would delete points for good. So a point must also be old by cluster
+//! time, which never runs faster than real time, and continues across restarts of all machines. The time without a
+//! leader therefore does not count.
 
 use super::lineage::last_break;
 use super::run::Run;
+use crate::proto::archive::{Base, Confirmation};
+use crate::proto::state::Head;
 use crate::storage::{read_verified, write_atomically};
 use crate::transfer::backup::BackupError;
+use crate::transfer::moment::Reading;
 use crate::transfer::report::warn;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,19 +24,65 @@ const FILE: &str = "keep";
 const DAY_MS: u64 = 24 * 3_600_000;
 const DEFAULT_MS: u64 = 7 * DAY_MS;
 
+impl Reading {
+    pub(super) fn of(confirmation: &Confirmation) -> Self {
+        Self { wall_ms: confirmation.wall_ms, cluster_ms: confirmation.cluster_ms }
+    }
+}
+
+/// How long before the newest point each base was saved.
+#[derive(Debug, Default)]
+pub(super) struct Ages {
+    pub(super) newest: Reading,
+    /// The cluster time of each base that can be read, by the time in its name.
+    cluster_ms: BTreeMap<u64, u64>,
+}
+
+impl Ages {
+    /// Notes a base of an earlier writer. Call this in the order of the archive.
+    pub(super) fn load_base(&mut self, base: &Base, head: Option<&Head>) {
+        self.newest.wall_ms = base.wall_ms;
+        if let Some(head) = head {
+            self.newest.cluster_ms = head.time_ms;
+            self.add_base(head);
+        }
+    }
+
+    /// A head has the time of the last entry, which is long ago in an idle cluster.
+    pub(super) fn add_base(&mut self, head: &Head) {
+        self.cluster_ms.insert(head.wall_ms, head.time_ms.max(self.newest.cluster_ms));
+    }
+
+    pub(super) fn forget<'a>(&mut self, bases: impl Iterator<Item = &'a Base>) {
+        for base in bases {
+            self.cluster_ms.remove(&base.wall_ms);
+        }
+    }
+
+    /// Whether both clocks show that a base has at least this age.
+    pub(super) fn is_older(&self, base: &Base, age_ms: u64) -> bool {
+        base.wall_ms <= self.newest.wall_ms && self.is_outdated(base, age_ms)
+    }
+
+    /// Like [`Self::is_older`], but a base from the future counts too, because it would never get a successor.
+    pub(super) fn is_outdated(&self, base: &Base, age_ms: u64) -> bool {
+        let by_cluster =
+            self.cluster_ms.get(&base.wall_ms).map(|ms| self.newest.cluster_ms.saturating_sub(*ms));
+        by_cluster.is_some_and(|ms| ms >= age_ms) && self.newest.wall_ms.abs_diff(base.wall_ms) >= age_ms
+    }
+}
+
 /// Returns the retention in milliseconds, and whether the archive remembers it already. `newest_ms` is the time of
 /// the newest point.
 pub(super) fn choose(
     archive: &Path,
+    runs: &[Run],
     given_ms: Option<u64>,
     newest_ms: u64,
 ) -> Result<(u64, bool), BackupError> {
     // A given retention also repairs a damaged file.
     let remembered = if given_ms.is_some() { load(archive).unwrap_or(None) } else { load(archive)? };
-    let keep_ms = match given_ms.or(remembered) {
-        Some(keep_ms) => keep_ms,
-        None => infer(&Run::all(archive)?, newest_ms),
-    };
+    let keep_ms = given_ms.or(remembered).unwrap_or_else(|| infer(runs, newest_ms));
     Ok((keep_ms, remembered == Some(keep_ms)))
 }
 

@@ -1,7 +1,7 @@
 use super::run::{Run, run_path};
 use super::writer::Writer;
 use super::{check, state_at};
-use crate::proto::archive::{Base, Chunk, Confirmation, Lineage, LogEntry, Position};
+use crate::proto::archive::{Chunk, Confirmation, Lineage, LogEntry, Position};
 use crate::proto::command::request::Body;
 use crate::proto::command::{self, Batch, Operation, Request, Write};
 use crate::replica::{MemberInfo, State};
@@ -19,6 +19,8 @@ const KEEP_MS: u64 = 100_000;
 struct Source {
     state: State,
     second: u64,
+    /// How far the wall clock is ahead, in milliseconds.
+    skew_ms: i64,
     dir: TempDir,
     writer: Option<Writer>,
 }
@@ -28,7 +30,7 @@ impl Source {
         let limits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
         let mut state = State::founding(7, [(1, MemberInfo::default())].into(), limits);
         state.store.start_v3();
-        let mut source = Self { state, second: 0, dir: TempDir::new().unwrap(), writer: None };
+        let mut source = Self { state, second: 0, skew_ms: 0, dir: TempDir::new().unwrap(), writer: None };
         source.restart();
         source.follow(1);
         source.save_base();
@@ -48,15 +50,33 @@ impl Source {
         self.writer = Some(Writer::open(self.path(), Some(KEEP_MS)).unwrap());
     }
 
+    fn wall_ms(&self) -> u64 {
+        (self.second * 1000).saturating_add_signed(self.skew_ms)
+    }
+
+    /// Lets the idle cluster confirm a later time.
+    fn idle_until(&mut self, ms: u64) {
+        let (store, applied) = (&self.state.store, self.state.applied);
+        let (revision, store_index, store_bytes) = (store.revision(), store.index(), store.byte_count());
+        let wall_ms = ms.saturating_add_signed(self.skew_ms);
+        let confirmation = Some(Confirmation { wall_ms, cluster_ms: ms, revision, store_index, store_bytes });
+        let after = Some(Position { index: applied.index, term: applied.term });
+        self.writer().append(&Chunk { cluster_id: 7, after, confirmation, ..Chunk::default() }).unwrap();
+    }
+
+    fn expire_at(&mut self, ms: u64) {
+        self.idle_until(ms);
+        self.writer().expire(|_| {}).unwrap();
+    }
+
     fn next_chunk(&mut self) -> Chunk {
-        let (wall_ms, before) = (self.second * 1000 + 500, self.state.applied);
+        let (wall_ms, time_ms, before) = (self.wall_ms() + 500, self.second * 1000 + 500, self.state.applied);
         let (key, value) = ("/second".into(), self.second.to_string().into());
         let write =
             Write { operation: Operation::Set.into(), key, value, embedded: true, ..Write::default() };
         let requests = vec![Request { number: self.second, body: Some(Body::Write(write)) }];
         let batches = vec![Batch { session: 1, requests, ..Batch::default() }];
-        let data =
-            command::Entry { wall_ms, time_ms: wall_ms, batches, ..Default::default() }.encode_to_vec();
+        let data = command::Entry { wall_ms, time_ms, batches, ..Default::default() }.encode_to_vec();
         let entry = raft::eraftpb::Entry {
             index: before.index + 1,
             term: 1,
@@ -73,7 +93,7 @@ impl Source {
             after: Some(Position { index: before.index, term: before.term }),
             entries: vec![LogEntry { term: 1, changes_members: false, data: entry.data }],
             confirmation: Some(Confirmation {
-                wall_ms: now,
+                wall_ms: self.wall_ms(),
                 cluster_ms: now,
                 revision,
                 store_index,
@@ -90,7 +110,7 @@ impl Source {
     }
 
     fn save_base(&mut self) {
-        let (head, path) = (self.state.base_head(self.second * 1000), self.writer().begin_base());
+        let (head, path) = (self.state.base_head(self.wall_ms()), self.writer().begin_base());
         let mut stream = BackupStream::with_head(head.clone(), self.state.store.clone());
         let mut file = BackupFile::create(&path).unwrap();
         while let Some(chunk) = stream.next_chunk() {
@@ -98,7 +118,7 @@ impl Source {
         }
         file.finish().unwrap();
         let run = self.writer().run_number;
-        self.writer().add_base(&path, run, Base::of(&head)).unwrap();
+        self.writer().add_base(&path, run, &head).unwrap();
     }
 
     fn second_at(&self, point: Point) -> Result<u64, String> {
@@ -183,7 +203,7 @@ fn an_unfinished_write_is_no_damage() {
     fs::write(run.dir.join("log-000000000002-000000000009"), "quor").unwrap();
     assert_eq!(source.problems(), [""; 0]);
     source.restart();
-    assert!(!source.writer().needs_base(2000));
+    assert!(source.writer().admit(&mut Chunk::default()).unwrap() && !source.writer().needs_base());
     source.follow(1);
     assert_eq!((source.problems().len(), source.second_at(Point::Time(2600))), (0, Ok(2)));
 }
@@ -195,7 +215,7 @@ fn a_damaged_or_removed_file_gets_a_new_base() {
     {
         let mut source = Source::new();
         source.follow(2);
-        assert!(source.writer().is_usable() && !source.writer().needs_base(4000));
+        assert!(source.writer().is_usable() && !source.writer().needs_base());
         let is_of_kind = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with(kind);
         let newest = source.files().into_iter().filter(is_of_kind).max().unwrap();
         if harm == "flip" {
@@ -209,7 +229,7 @@ fn a_damaged_or_removed_file_gets_a_new_base() {
             fs::remove_file(newest).unwrap();
         }
         source.follow(1);
-        assert!(!source.writer().is_usable() && source.writer().needs_base(4000), "{kind} {harm}");
+        assert!(!source.writer().is_usable() && source.writer().needs_base(), "{kind} {harm}");
         source.save_base();
         source.follow(1);
         assert!(source.writer().is_usable());
@@ -231,7 +251,7 @@ fn a_gap_is_reported_until_the_run_before_it_expires() {
     );
     assert!(source.second_at(Point::Time(3000)).unwrap_err().contains("gap"));
     for (now, problems) in [(KEEP_MS + 3999, 1), (KEEP_MS + 4000, 0)] {
-        source.writer().expire(now, |_| {}).unwrap();
+        source.expire_at(now);
         assert_eq!(
             (source.problems().len(), source.second_at(Point::Time(1600)).is_ok()),
             (problems, problems == 1)
@@ -248,11 +268,12 @@ fn points_stay_for_the_time_to_keep() {
         source.save_base();
     }
     source.follow(1);
-    assert!(
-        !source.writer().needs_base(6999 + KEEP_MS / 4) && source.writer().needs_base(7000 + KEEP_MS / 4)
-    );
+    for (age_ms, is_due) in [(KEEP_MS / 4 - 1, false), (KEEP_MS / 4, true)] {
+        source.idle_until(7000 + age_ms);
+        assert_eq!(source.writer().needs_base(), is_due);
+    }
     let before = source.files().len();
-    source.writer().expire(KEEP_MS + 6000, |_| {}).unwrap();
+    source.expire_at(KEEP_MS + 6000);
     assert_eq!(source.files().len(), before - 5, "two bases and three segments");
     assert_eq!([4999, 5000, 7600].map(|ms| source.second_at(Point::Time(ms)).ok()), [None, Some(4), Some(7)]);
     assert_eq!(source.problems(), [""; 0]);
@@ -266,7 +287,7 @@ fn runs_expire_also_if_each_is_shorter_than_the_time_to_keep() {
         source.follow(2);
         source.save_base();
     }
-    source.writer().expire(KEEP_MS + 5000, |_| {}).unwrap();
+    source.expire_at(KEEP_MS + 5000);
     let runs: Vec<_> = Run::all(source.path()).unwrap().into_iter().map(|run| run.dir).collect();
     assert_eq!(runs, [3, 4, 5].map(|number| run_path(source.path(), number)));
     assert_eq!(source.second_at(Point::Latest), Ok(8));
@@ -335,7 +356,7 @@ fn an_archive_with_two_histories_says_so_and_keeps_the_first() {
     source.follow(1);
     source.save_base();
     source.follow(9);
-    source.writer().expire(10 * KEEP_MS, |_| {}).unwrap();
+    source.expire_at(10 * KEEP_MS);
     assert!(source.problems().last().unwrap().contains("another cluster"));
     assert!(source.second_at(Point::Revision(5)).unwrap_err().contains("another cluster"));
     assert_eq!(source.second_at(Point::Time(3600)), Ok(3));
@@ -381,7 +402,7 @@ fn a_start_without_a_retention_deletes_nothing_early() {
         source.writer = None;
         let mut writer = Writer::open(source.path(), days.map(|days| days * DAY * 1000)).unwrap();
         let mut logged = String::new();
-        writer.expire(writer.newest_ms, |line| logged.push_str(line)).unwrap();
+        writer.expire(|line| logged.push_str(line)).unwrap();
         (source.files().iter().filter(|path| path.extension().is_some()).count(), logged)
     };
     let (all, keep) = ((5, String::new()), source.path().join("keep"));
@@ -410,4 +431,35 @@ fn another_bootstrap_is_refused_without_a_common_member() {
     };
     assert_eq!([5, 0, 5].map(&mut admit), [Ok(true), Ok(true), Ok(true)]);
     assert!(admit(6).unwrap_err().contains("it was bootstrapped again"));
+}
+
+#[test]
+fn a_wrong_clock_deletes_no_point_and_moves_none() {
+    const MONTH_MS: i64 = 30 * 86_400_000;
+    for skew_ms in [MONTH_MS, -MONTH_MS] {
+        let mut source = Source::new();
+        // Room for a clock that is behind.
+        let start = 2 * MONTH_MS.unsigned_abs() / 1000;
+        source.second = start;
+        source.follow(1);
+        source.save_base();
+        source.writer().expire(|_| {}).unwrap();
+        for skew_ms in [0, skew_ms, 0] {
+            source.skew_ms = skew_ms;
+            source.follow(2);
+            source.save_base();
+            source.restart();
+            source.writer().expire(|line| panic!("{line}")).unwrap();
+        }
+        for second in start + 1..start + 7 {
+            assert_eq!(source.second_at(Point::Time(second * 1000 + 600)), Ok(second), "{skew_ms}");
+        }
+        let end = format!("{} (revision 10)", super::super::point::show_time(source.wall_ms()));
+        assert!(check(source.path()).unwrap().lines[0].ends_with(&end), "{skew_ms}");
+        assert!(source.second_at(Point::Time(source.wall_ms() + 1)).unwrap_err().contains(&end), "{skew_ms}");
+
+        // The base of the wrong clock expires with the others.
+        source.expire_at(source.wall_ms() + KEEP_MS);
+        assert_eq!(Run::all(source.path()).unwrap()[0].end.bases.len(), 1, "{skew_ms}");
+    }
 }

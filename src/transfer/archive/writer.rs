@@ -1,15 +1,19 @@
 //! Adds chunks and bases to an archive, and removes old ones. A crash at any point leaves a valid archive.
+//!
+//! The writer changes nothing before it has admitted a chunk, because until then the cluster may be the wrong one.
 
 use super::check::check_base;
 use super::lineage::last_break;
-use super::retention;
-use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_path};
+use super::retention::{self, Ages};
+use super::run::{END, MAGIC, Run, Segment, base_path, list, read_head, run_numbers, run_path};
 use crate::proto::archive::{Base, Chunk, End, Lineage, Position};
+use crate::proto::state::Head;
 use crate::replica::clocks_of;
 use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
 use crate::system::named_file;
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames;
+use crate::transfer::moment::Reading;
 use crate::transfer::point::show_time;
 use crate::transfer::report::warn;
 use prost::Message as _;
@@ -44,7 +48,11 @@ pub(crate) struct Writer {
     keep_ms: u64,
     /// A full disk delays this until old points are deleted.
     is_retention_saved: bool,
-    _lock: File,
+    /// `None` until a new archive has admitted its first chunk.
+    lock: Option<File>,
+    has_admitted: bool,
+    /// Whether this writer has created the file [`DIVERGED`].
+    has_marked: bool,
     /// 0 before the first run.
     pub(crate) run_number: u64,
     /// 0 before the first run.
@@ -63,8 +71,7 @@ pub(crate) struct Writer {
     log_sizes: BTreeMap<PathBuf, Option<u64>>,
     /// What the next chunk must fit.
     lineage: Lineage,
-    /// The time of the newest point, in milliseconds since 1970.
-    pub(crate) newest_ms: u64,
+    ages: Ages,
 }
 
 fn create_dir(path: &Path) -> Result<(), BackupError> {
@@ -92,6 +99,19 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
     Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
 }
 
+fn lock(archive: &Path) -> Result<File, BackupError> {
+    let file = create_file(&archive.join("lock"))?;
+    file.try_lock().map_err(|error| match error {
+        TryLockError::Error(error) => BackupError::io(archive, error),
+        TryLockError::WouldBlock => has_other_writer(archive),
+    })?;
+    Ok(file)
+}
+
+fn has_other_writer(archive: &Path) -> BackupError {
+    BackupError::State { path: archive.to_owned(), reason: "another `quorate archive` writes it".into() }
+}
+
 fn stamp(path: &Path) -> Stamp {
     let file = path.metadata().ok()?;
     Some((file.len(), file.modified().ok()?))
@@ -101,21 +121,19 @@ impl Writer {
     /// Continues the newest run, if there is one. Verifies its newest base and the log after it. Without
     /// `keep_ms`, the archive keeps its retention.
     pub(crate) fn open(archive: &Path, keep_ms: Option<u64>) -> Result<Self, BackupError> {
-        create_dir(archive)?;
-        let lock = create_file(&archive.join("lock"))?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::Error(error) => BackupError::io(archive, error),
-            TryLockError::WouldBlock => BackupError::State {
-                path: archive.to_owned(),
-                reason: "another `quorate archive` writes it".into(),
-            },
-        })?;
-        let run_number = run_numbers(archive)?.pop().unwrap_or(0);
+        let exists = archive.try_exists().map_err(|error| BackupError::io(archive, error))?;
+        let lock = (exists && !run_numbers(archive)?.is_empty()).then(|| lock(archive)).transpose()?;
+        let (run_number, runs) = match lock {
+            Some(_) => (run_numbers(archive)?.pop().unwrap_or(0), Run::all(archive)?),
+            None => (0, Vec::new()),
+        };
         let mut writer = Self {
             archive: archive.to_owned(),
             keep_ms: 0,
             is_retention_saved: false,
-            _lock: lock,
+            lock,
+            has_admitted: false,
+            has_marked: false,
             run_number,
             cluster_id: 0,
             run: None,
@@ -125,24 +143,48 @@ impl Writer {
             base_stamp: None,
             log_sizes: BTreeMap::new(),
             lineage: Lineage::default(),
-            newest_ms: 0,
+            ages: Ages::default(),
         };
-        // An unfinished base may be what has filled the disk.
-        named_file::remove_leftovers(archive).map_err(|error| BackupError::io(archive, error))?;
-        // Up to 0.8.0, it had this name.
-        remove_file(&with_suffix(&writer.begin_base(), TMP_SUFFIX))?;
-        for run in Run::all(archive)? {
+        for run in &runs {
             for base in &run.end.bases {
-                writer.note_cluster(Lineage::of_base(&run, base));
-                writer.newest_ms = base.wall_ms;
+                writer.note_cluster(Lineage::of_base(run, base));
+                writer.ages.load_base(base, read_head(&base_path(&run.dir, base.wall_ms)).as_ref());
             }
         }
-        if run_number > 0 {
-            writer.resume(Run::open(run_path(archive, run_number))?)?;
+        if let Some(newest) = runs.last() {
+            writer.resume(Run::open(newest.dir.clone())?);
         }
-        (writer.keep_ms, writer.is_retention_saved) = retention::choose(archive, keep_ms, writer.newest_ms)?;
-        writer.save_retention()?;
+        (writer.keep_ms, writer.is_retention_saved) =
+            retention::choose(archive, &runs, keep_ms, writer.ages.newest.wall_ms)?;
         Ok(writer)
+    }
+
+    /// Creates a new archive, and removes what an interrupted writer has left.
+    fn prepare_directory(&mut self) -> Result<(), BackupError> {
+        if self.lock.is_none() {
+            create_dir(&self.archive)?;
+            self.lock = Some(lock(&self.archive)?);
+            if !run_numbers(&self.archive)?.is_empty() {
+                return Err(has_other_writer(&self.archive));
+            }
+        }
+
+        // An unfinished base may be what has filled the disk.
+        named_file::remove_leftovers(&self.archive).map_err(|error| BackupError::io(&self.archive, error))?;
+        // Up to 0.8.0, it had this name.
+        remove_file(&with_suffix(&self.begin_base(), TMP_SUFFIX))?;
+        let Some(run) = Run::all(&self.archive)?.pop().filter(|run| run.lost_end.is_none()) else {
+            return Ok(());
+        };
+        for unfinished in run.segments.iter().filter(|segment| segment.first_frame >= run.end.frames) {
+            remove_file(&unfinished.path(&run.dir))?;
+        }
+        for wall_ms in list(&run.dir, |name| name.strip_prefix("base-")?.strip_suffix(".gz")?.parse().ok())? {
+            if !run.end.bases.iter().any(|base| base.wall_ms == wall_ms) {
+                remove_file(&base_path(&run.dir, wall_ms))?;
+            }
+        }
+        Ok(())
     }
 
     fn save_retention(&mut self) -> Result<(), BackupError> {
@@ -155,20 +197,12 @@ impl Writer {
         Ok(())
     }
 
-    fn resume(&mut self, mut run: Run) -> Result<(), BackupError> {
+    fn resume(&mut self, mut run: Run) {
         self.cluster_id = run.end.cluster_id;
         if let Some(damage) = &run.lost_end {
-            warn(&format!("{damage}. A new run begins"));
-            return Ok(());
+            return warn(&format!("{damage}. A new run begins"));
         }
-        for unfinished in run.segments.extract_if(.., |segment| segment.first_frame >= run.end.frames) {
-            remove_file(&unfinished.path(&run.dir))?;
-        }
-        for wall_ms in list(&run.dir, |name| name.strip_prefix("base-")?.strip_suffix(".gz")?.parse().ok())? {
-            if !run.end.bases.iter().any(|base| base.wall_ms == wall_ms) {
-                remove_file(&base_path(&run.dir, wall_ms))?;
-            }
-        }
+        run.segments.retain(|segment| segment.first_frame < run.end.frames);
         if let Some(newest) = run.end.bases.last() {
             self.verify_base(&run, newest);
             for chunk in run.chunks(run.segment_after(newest).unwrap_or(0)) {
@@ -182,7 +216,6 @@ impl Writer {
             }
         }
         self.run = Some(run);
-        Ok(())
     }
 
     fn verify_base(&mut self, run: &Run, base: &Base) {
@@ -231,7 +264,7 @@ impl Writer {
         }
         if let Some(confirmation) = chunk.confirmation {
             self.lineage.revision = self.lineage.revision.max(confirmation.revision);
-            self.newest_ms = confirmation.wall_ms;
+            self.ages.newest = Reading::of(&confirmation);
         }
     }
 
@@ -243,7 +276,18 @@ impl Writer {
     pub(crate) fn admit(&mut self, chunk: &mut Chunk) -> Result<bool, BackupError> {
         let of_older_member =
             chunk.confirmation.map(|known| Lineage { revision: known.revision, ..Lineage::default() });
-        let Some(theirs) = chunk.lineage.take().or(of_older_member) else { return Ok(true) };
+        if let Some(theirs) = chunk.lineage.take().or(of_older_member)
+            && !self.continues_history(theirs)?
+        {
+            return Ok(false);
+        }
+        if !std::mem::replace(&mut self.has_admitted, true) {
+            self.prepare_directory()?;
+        }
+        Ok(true)
+    }
+
+    fn continues_history(&mut self, theirs: Lineage) -> Result<bool, BackupError> {
         let marker = self.archive.join(DIVERGED);
         // A recovery may lose entries that have changed no key.
         let was_recovered_here = theirs.skipped_after == self.lineage.revision;
@@ -252,7 +296,12 @@ impl Writer {
             format!("it has lost archived entries (if that was another cluster, delete {})", marker.display())
         });
         if let Some(why) = self.lineage.break_before(&theirs).or(lost_entries) {
-            self.on_divergence()?;
+            if !self.lineage.has_other_bootstrap(&theirs) {
+                self.on_divergence()?;
+            } else if self.has_marked {
+                // This evidence lasts. The mark would only keep the right cluster out after a gap.
+                remove_file(&marker)?;
+            }
             let reason = format!(
                 "the cluster has the same ID, but another history: {why}. The archive keeps the old data for `quorate \
                  restore --until latest`; give the new cluster another directory"
@@ -268,8 +317,9 @@ impl Writer {
     }
 
     /// A member has another history. No new run begins, also after a restart, until a member continues the old run.
-    pub(crate) fn on_divergence(&self) -> Result<(), BackupError> {
+    pub(crate) fn on_divergence(&mut self) -> Result<(), BackupError> {
         let marker = self.archive.join(DIVERGED);
+        self.has_marked |= !marker.exists();
         create_file(&marker)?;
         Ok(sync_parent(&marker)?)
     }
@@ -342,13 +392,13 @@ impl Writer {
     }
 
     /// Whether the log after the newest base is too long for a quick restore, or too old to expire in time.
-    pub(crate) fn needs_base(&self, now_ms: u64) -> bool {
+    pub(crate) fn needs_base(&self) -> bool {
         let Some(run) = &self.run else { return false };
         let Some(newest) = run.end.bases.last() else { return true };
         let Ok(file) = base_path(&run.dir, newest.wall_ms).metadata() else { return true };
         self.is_damaged
             || self.log_bytes > file.len().max(LOG_BYTES_MIN)
-            || now_ms.saturating_sub(newest.wall_ms) >= self.keep_ms / BASES_KEPT
+            || self.ages.is_outdated(newest, self.keep_ms / BASES_KEPT)
     }
 
     /// Returns where the next base must be written. The entries after it get a new segment, so that the
@@ -359,12 +409,14 @@ impl Writer {
     }
 
     /// Adds the base in `file` to the run that it was begun in, unless that has ended.
-    pub(crate) fn add_base(&mut self, file: &Path, run_number: u64, base: Base) -> Result<(), BackupError> {
+    pub(crate) fn add_base(&mut self, file: &Path, run_number: u64, head: &Head) -> Result<(), BackupError> {
+        let base = Base::of(head);
         let Some(run) = self.run.as_mut().filter(|_| run_number == self.run_number) else {
             return remove_file(file);
         };
         rename(file, &base_path(&run.dir, base.wall_ms))?;
         run.end.bases.push(base);
+        self.ages.add_base(head);
         self.is_damaged = false;
         self.base_stamp = stamp(&base_path(&run.dir, base.wall_ms));
         let later = run.segment_after(&base).map_or(&[][..], |first| &run.segments[first..]);
@@ -377,20 +429,19 @@ impl Writer {
     }
 
     /// Removes all that comes before the newest base that is older than the time to keep. Passes a line to
-    /// `log` before it removes points.
-    pub(crate) fn expire(&mut self, now_ms: u64, log: impl FnOnce(&str)) -> Result<(), BackupError> {
-        self.remove_old(now_ms, log)?;
+    /// `log` before it removes points. Call this only after a chunk was admitted.
+    pub(crate) fn expire(&mut self, log: impl FnOnce(&str)) -> Result<(), BackupError> {
+        self.remove_old(log)?;
         self.save_retention()
     }
 
-    fn remove_old(&mut self, now_ms: u64, log: impl FnOnce(&str)) -> Result<(), BackupError> {
+    fn remove_old(&mut self, log: impl FnOnce(&str)) -> Result<(), BackupError> {
         // The older bases may be the only good ones.
         if self.is_damaged {
             return Ok(());
         }
         let keep_ms = self.keep_ms;
-        let newest_old =
-            |run: &Run| run.end.bases.iter().rposition(|base| now_ms.saturating_sub(base.wall_ms) >= keep_ms);
+        let newest_old = |run: &Run| run.end.bases.iter().rposition(|base| self.ages.is_older(base, keep_ms));
         let mut runs = Run::all(&self.archive)?;
         let Some((at, base)) =
             runs.iter().enumerate().rev().find_map(|(at, run)| Some((at, newest_old(run)?)))
@@ -402,6 +453,8 @@ impl Writer {
         let Some(older) = runs.get(first..at) else { return Ok(()) };
         // A run whose `end` is lost stays whole.
         let oldest_kept = if runs[at].lost_end.is_some() { 0 } else { base };
+        self.ages
+            .forget(older.iter().flat_map(|run| &run.end.bases).chain(&runs[at].end.bases[..oldest_kept]));
         if !older.is_empty() || oldest_kept > 0 {
             let Base { wall_ms, revision, .. } = runs[at].end.bases[oldest_kept];
             let (time, keep) = (show_time(wall_ms), retention::show(keep_ms));
