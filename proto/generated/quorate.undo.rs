@@ -60,9 +60,6 @@ pub struct Page {
     /// The first key of the next page. Empty on the last one.
     #[prost(bytes = "bytes", tag = "4")]
     pub next: ::prost::bytes::Bytes,
-    /// The number of hidden keys that were left out. Only root learns it.
-    #[prost(uint64, tag = "5")]
-    pub hidden: u64,
     /// The history may lack the TTLs of some directories that were removed since.
     #[prost(bool, tag = "6")]
     pub may_lack_expiries: bool,

@@ -244,7 +244,7 @@ def everything(ctx):
 
 @check("undo-rights", timeout=300)
 def rights(ctx):
-    """A user needs the whole prefix, and learns nothing about hidden keys. A quota applies."""
+    """A user needs the whole prefix, and gets its hidden keys too. A quota applies."""
     undo, owner, reader, writer = Undo(ctx), "owner:password", "reader:password", "writer:password"
     undo.client.add_user(owner, {"/app/": "READWRITE"})
     undo.client.add_user(reader, {"/app/": "READ", "/app/open": "READWRITE"})
@@ -255,24 +255,21 @@ def rights(ctx):
     revision = root.revision()
     root.v2("DELETE", "/app", recursive="true")
     root.delete("/foreign")
-    undo("/app/", "--to", revision, "--plan", ctx.dir / "plan", "--hidden", "-u", ROOT)
+    undo("/app/", "--to", revision, "--plan", ctx.dir / "plan", "-u", ROOT)
     for login in ([], ["-u", "owner:wrong"], ["-u", reader], ["-u", writer]):
         for arguments in (["/app/", "--to", revision, "--yes"], ["--apply", ctx.dir / "plan"]):
             output = undo(*arguments, *login, code=1)
             expect("/app/open" not in output, f"{login} learns a key: {output!r}")
     for more in ("/", "--all"):
         undo(more, "--to", revision, "--yes", "-u", owner, code=1)
-    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", owner, code=1, says="root")
     expect_equal(root.revision(), revision + 2, "the revision after the refusals")
 
-    output = undo("/app/", "--to", revision, "--yes", "-u", owner, says="1 restored")
-    expect("hidden" not in output and "/_" not in output, f"a user learns of hidden keys: {output!r}")
-    undo("/app/", "--to", revision, "--yes", "-u", ROOT, says=["2 left out", "Nothing to change"])
     undo("/app/_secret/", "--to", revision, "--yes", "-u", owner, says="1 restored")
     quorate(ctx, "limit", "--prefix", "/app/", "--keys", 1, *endpoints(undo.members), "-u", ROOT)
-    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, code=1, says='the quota of the prefix "/app/"')
+    undo("/app/", "--to", revision, "--yes", "-u", owner, code=1, says='the quota of the prefix "/app/"')
     quorate(ctx, "limit", "--prefix", "/app/", "--remove", *endpoints(undo.members), "-u", ROOT)
-    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, says="1 restored")
+    undo("/app/", "--to", revision, "--yes", "-u", owner, says=["restore /app/_other", "2 restored"])
+    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, says=["3 already right", "Nothing to change"])
     expect_equal(root.values("/"), {"/app/open": "v"}, "the keys that are not hidden")
     expect_equal([root.v2("GET", key)["value"] for key in ("/app/_secret/key", "/app/_other")], ["v", "v"], "the hidden keys")
 
@@ -309,11 +306,11 @@ def from_backups(ctx):
     for source in ([backup], [snapshot], [archiver.dir, "--to", revision], [archiver.dir, "--to", moment]):
         lose_the_keys()
         client.put("/app/new", "wrong")
-        undo("/app/", "--from", *source, "--yes", says="1 left out, because")
+        client.set("/app/_new", "wrong")
+        undo("/app/", "--from", *source, "--yes", says=["restore /app/_hidden", "delete  /app/_new"])
         expect_equal(client.values("/"), before | {"/other": "stays"}, f"the keys from {source}")
         expect(all("ttl" in client.v2("GET", key) for key in ("/app/ttl", "/app/lease")), f"a key from {source} is permanent")
-        undo("/app/", "--from", *source, "--yes", "--hidden", says=["restore /app/_hidden", "1 restored"])
-        expect_equal(client.values("/app/"), before, f"the keys that are not hidden, from {source}")
+        expect_equal(client.values("/app/_hidden"), {"/app/_hidden": "old"}, f"the hidden key from {source}")
     undo("/app/", "--from", archiver.dir, code=1, says="--to")
     undo("/app/", "--from", backup, "--to", revision, code=1, says="no archive")
 

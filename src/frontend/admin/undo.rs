@@ -15,7 +15,7 @@ use crate::proto::undo::{Outcome, Page, Results, StepResult, Steps};
 use crate::store::v3::Error;
 use crate::store::{ClusterTime, ErrorCode, Store};
 use crate::transfer::point::now_ms;
-use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS, Hidden, Past, Verdict, Write, judge, page};
+use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS, Past, Verdict, Write, judge, page};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::{Method, Request, StatusCode};
@@ -48,7 +48,7 @@ pub(crate) async fn handle(
     encoded.map_or_else(Failure::respond, |bytes| response::octets(Content::Full(bytes.into())))
 }
 
-/// The user must be allowed to read and to write the whole prefix.
+/// The user must be allowed to read and to write the whole prefix. Such a user can also list its hidden keys with v2.
 async fn read(app: &App, caller: &Caller, prefix: &[u8]) -> Result<(Arc<View>, Permit), Failure> {
     let keys = auth::KeyRange::prefix(prefix);
     let is_allowed = |permit: &Permit| {
@@ -62,16 +62,26 @@ async fn read(app: &App, caller: &Caller, prefix: &[u8]) -> Result<(Arc<View>, P
     Ok((view, permit))
 }
 
+/// The state of `ms` milliseconds ago.
+fn time_before(app: &App, ms: u64) -> Past {
+    // If the clock of this member is behind that of the leader, the wall clock alone would undo too much.
+    let at_least = app.member.clock().cluster.0.checked_sub(ms).map(ClusterTime);
+    Past::Time { wall_ms: now_ms().saturating_sub(ms), cluster: cluster_time_before(app, ms), at_least }
+}
+
+/// The state at a time, which the clock of the leader has shown.
+fn time_at(app: &App, store: &Store, wall_ms: u64) -> Result<Past, Failure> {
+    let (now, newest) = (now_ms(), store.revisions().wall_ms(store.revision()).unwrap_or(0));
+    if wall_ms > now.max(newest) {
+        return Err(Failure::invalid("this time is in the future"));
+    }
+    Ok(Past::Time { wall_ms, cluster: cluster_time_before(app, now.saturating_sub(wall_ms)), at_least: None })
+}
+
 /// Cluster time stands still while all members are down. So it only counts since this one has started.
-fn time_before(app: &App, store: &Store, ms: u64) -> Past {
-    let now = app.member.clock().cluster.0;
-    // If the clock of this member is behind that of the leader, too much would be undone.
-    let newest = store.revisions().get(store.revision());
-    let at_leader =
-        newest.map_or(0, |newest| newest.origin.wall_ms.saturating_add(now.saturating_sub(newest.time.0)));
+fn cluster_time_before(app: &App, ms: u64) -> Option<ClusterTime> {
     let was_running = app.started.elapsed().is_ok_and(|uptime| uptime.as_millis() >= ms.into());
-    let cluster = now.checked_sub(ms).filter(|_| was_running).map(ClusterTime);
-    Past::Time { wall_ms: now_ms().max(at_leader).saturating_sub(ms), cluster }
+    app.member.clock().cluster.0.checked_sub(ms).filter(|_| was_running).map(ClusterTime)
 }
 
 async fn old_versions(
@@ -80,25 +90,22 @@ async fn old_versions(
     client: ClientId,
     query: Option<&str>,
 ) -> Result<Page, Failure> {
-    let given = Parameters::parse(query, &["prefix", "from", "revision", "ago", "without", "hidden"])?;
+    // `hidden` changes nothing. The command sends it, because older members need it.
+    let given =
+        Parameters::parse(query, &["prefix", "from", "revision", "time", "ago", "without", "hidden"])?;
     let [prefix, from] = ["prefix", "from"].map(|name| Bytes::copy_from_slice(given.bytes(name)));
     let thread = app.member.long_work().thread(client).await;
-    let (view, permit) = read(app, caller, &prefix).await?;
-    let past = match (given.get("revision")?, given.get("ago")?, given.get("without")?) {
-        (Some(revision), None, None) => Past::Revision(revision),
-        (None, Some(ms), None) => time_before(app, &view.store, ms),
-        (None, None, Some(revision)) => Past::Without(revision),
-        (None, None, None) => Past::Empty,
-        _ => return Err(Failure::invalid("give only one of revision, ago and without")),
-    };
-    let hidden = match (given.get("hidden")? == Some(true), permit.is_root()) {
-        (true, true) => Hidden::Included,
-        (true, false) => return Err(Failure::new(StatusCode::FORBIDDEN, "only root may list hidden keys")),
-        (false, true) => Hidden::Counted,
-        (false, false) => Hidden::Secret,
+    let (view, _) = read(app, caller, &prefix).await?;
+    let past = match (given.get("revision")?, given.get("time")?, given.get("ago")?, given.get("without")?) {
+        (Some(revision), None, None, None) => Past::Revision(revision),
+        (None, Some(ms), None, None) => time_at(app, &view.store, ms)?,
+        (None, None, Some(ms), None) => time_before(app, ms),
+        (None, None, None, Some(revision)) => Past::Without(revision),
+        (None, None, None, None) => Past::Empty,
+        _ => return Err(Failure::invalid("give only one of revision, time, ago and without")),
     };
     let now = app.member.clock().cluster;
-    let page = thread.run(move |_| page(&view.store, now, (&prefix, &from), past, hidden)).await?;
+    let page = thread.run(move |_| page(&view.store, now, (&prefix, &from), past)).await?;
     let page = page.map_err(|error| Failure::new(StatusCode::CONFLICT, error))?;
     let foundings = app.member.foundings().iter().map(|founding| founding.value).collect();
     Ok(Page { cluster_id: app.ids().0, foundings, time_ms: now.0, ..page })

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How much later than the given time the chosen revision may be.
+/// How much too late the point of a duration may be.
 const TIME_ERROR_MAX: Duration = Duration::from_secs(1);
 const TIME_ATTEMPTS: usize = 10;
 
@@ -52,8 +52,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "prefix")]
     all: bool,
     /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
-    #[arg(long, value_name = "POINT", value_parser = parse_point)]
-    to: Option<Point>,
+    #[arg(long, value_name = "POINT", value_parser = Target::parse)]
+    to: Option<Target>,
     /// Revert only this revision, as listed by `quorate changes`. Keys that have changed since are skipped
     #[arg(long, value_name = "N", conflicts_with = "to", value_parser = clap::value_parser!(i64).range(2..))]
     revision: Option<i64>,
@@ -70,9 +70,9 @@ pub(crate) struct Args {
     /// Also restore keys whose lease or TTL has ended. They become permanent
     #[arg(long)]
     revive: bool,
-    /// Include hidden v2 keys. Requires the root role
-    #[arg(long)]
-    hidden: bool,
+    /// Has no effect, because hidden v2 keys are always included
+    #[arg(long = "hidden", hide = true)]
+    _hidden: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -80,13 +80,27 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Apply a plan's remaining changes
-    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "revision", "from", "only_deleted", "leases", "revive", "hidden", "plan"])]
+    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "revision", "from", "only_deleted", "leases", "revive", "plan"])]
     apply: Option<PathBuf>,
     /// List all keys
     #[arg(long, short)]
     verbose: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
+}
+
+/// The value of `--to`.
+#[derive(Clone, Copy, Debug)]
+struct Target {
+    point: Point,
+    /// The time comes from the clock of this machine, which need not agree with the leader's.
+    is_duration: bool,
+}
+
+impl Target {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self { point: parse_point(text)?, is_duration: text.parse::<Point>().is_err() })
+    }
 }
 
 impl Tool for Args {
@@ -124,7 +138,7 @@ async fn undo(args: &Args) -> Result<(), Failure> {
         } else {
             "Nothing to change. Keys of the v2 API begin with a slash."
         })?;
-        if let Some(Point::Revision(revision)) = args.to {
+        if let Some(Target { point: Point::Revision(revision), .. }) = args.to {
             say(&format!("--to keeps what revision {revision} itself has done; --revision reverts that."))?;
         }
         return incomplete();
@@ -158,11 +172,11 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
     if let Some(revision) = args.revision {
         let page = if let Some(archive) = &args.from {
             let present = Page::decode(remote.call(Method::GET, &no_keys(prefix), Bytes::new()).await?)?;
-            saved::without(archive, revision, prefix, args.hidden, present)?
+            saved::without(archive, revision, prefix, present)?
         } else {
-            all_pages(&mut remote, prefix, &format!("&without={revision}"), args.hidden).await?
+            all_pages(&mut remote, prefix, &format!("&without={revision}")).await?
         };
-        if page.steps.is_empty() && page.hidden == 0 {
+        if page.steps.is_empty() {
             return Err(
                 format!("revision {revision} has changed none of these keys; see `quorate changes`").into()
             );
@@ -171,34 +185,30 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
         return Ok(page);
     }
     let Some(path) = &args.from else {
-        let revision = match args.to {
-            Some(Point::Revision(revision)) => revision,
-            Some(Point::Time(ms)) => revision_at(&mut remote, prefix, ms).await?,
-            Some(Point::Latest) | None => return Err("only an archive has a latest point; see --from".into()),
+        let revision = match args.to.map(|to| (to.point, to.is_duration)) {
+            Some((Point::Revision(revision), _)) => revision,
+            Some((Point::Time(ms), false)) => {
+                find_revision(&mut remote, prefix, &format!("time={ms}")).await?
+            }
+            Some((Point::Time(ms), true)) => revision_by_own_clock(&mut remote, prefix, ms).await?,
+            Some((Point::Latest, _)) | None => {
+                return Err("only an archive has a latest point; see --from".into());
+            }
         };
-        let page = all_pages(&mut remote, prefix, &format!("&revision={revision}"), args.hidden).await?;
+        let page = all_pages(&mut remote, prefix, &format!("&revision={revision}")).await?;
         say(&format!("Back to revision {revision}:"))?;
         if page.wall_ms > 0 {
             say(&format!("It was written at {}.", show_time(page.wall_ms)))?;
         }
         return Ok(page);
     };
-    let records = saved::open(path, args.to)?;
-    let mut present = all_pages(&mut remote, prefix, "", args.hidden).await?;
+    let records = saved::open(path, args.to.map(|to| to.point))?;
+    let mut present = all_pages(&mut remote, prefix, "").await?;
     let mut steps: BTreeMap<_, _> = present.steps.drain(..).map(|step| (step.key.clone(), step)).collect();
-    let mut hidden = 0;
-    for (key, (step, is_shown)) in saved::versions(records, prefix, &present)? {
-        if is_shown || args.hidden {
-            steps.insert(key, step);
-        } else {
-            hidden += 1;
-            // It may no longer be hidden, and must not look like a new key then.
-            steps.remove(&key);
-        }
-    }
+    steps.extend(saved::versions(records, prefix, &present)?);
     say(&format!("Back to {}:", path.display()))?;
     let steps = steps.into_values().collect();
-    Ok(Page { steps, hidden: hidden.max(present.hidden), ..present })
+    Ok(Page { steps, ..present })
 }
 
 /// The query for an empty page.
@@ -208,33 +218,36 @@ fn no_keys(prefix: &Bytes) -> String {
     form([("prefix", prefix), ("from", &KeyRange::prefix(prefix.clone()).range_end())])
 }
 
-/// Asks a member for the revision of a time. The clocks need not agree, because the request says how long
+/// Asks a member which revision the `past` of a query means.
+async fn find_revision(remote: &mut Remote, prefix: &Bytes, past: &str) -> Result<i64, Failure> {
+    let query = format!("{}&{past}", no_keys(prefix));
+    Ok(Page::decode(remote.call(Method::GET, &query, Bytes::new()).await?)?.revision)
+}
+
+/// Finds the revision of a time on this machine. The clocks need not agree, because the request says how long
 /// ago that was. But then it must be served at once, or it would name a later moment.
-async fn revision_at(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64, Failure> {
-    let no_keys = no_keys(prefix);
+async fn revision_by_own_clock(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64, Failure> {
     for _ in 0..TIME_ATTEMPTS {
         let (asked, ago) = (Instant::now(), now_ms().checked_sub(ms).ok_or("this time is in the future")?);
-        let page =
-            Page::decode(remote.call(Method::GET, &format!("{no_keys}&ago={ago}"), Bytes::new()).await?)?;
+        let revision = find_revision(remote, prefix, &format!("ago={ago}")).await?;
         if asked.elapsed() <= TIME_ERROR_MAX {
-            return Ok(page.revision);
+            return Ok(revision);
         }
     }
     Err("the members respond too slowly to find the revision of this time; give --to a revision".into())
 }
 
 /// The keys that have changed since the `past` of a query, or else all present keys.
-async fn all_pages(remote: &mut Remote, prefix: &Bytes, past: &str, hidden: bool) -> Result<Page, Failure> {
+async fn all_pages(remote: &mut Remote, prefix: &Bytes, past: &str) -> Result<Page, Failure> {
     let (mut all, mut progress) = (Page::default(), Progress::new("reading the keys"));
     loop {
-        let query = format!("{}&hidden={hidden}{past}", form([("prefix", prefix), ("from", &all.next)]));
+        let query = format!("{}&hidden=true{past}", form([("prefix", prefix), ("from", &all.next)]));
         let bytes = remote.call(Method::GET, &query, Bytes::new()).await?;
         progress.add(bytes.len());
         let mut page = Page::decode(bytes)?;
         all.steps.append(&mut page.steps);
-        let (hidden, may_lack_expiries) =
-            (all.hidden + page.hidden, all.may_lack_expiries || page.may_lack_expiries);
-        all = Page { steps: all.steps, hidden, may_lack_expiries, ..page };
+        let may_lack_expiries = all.may_lack_expiries || page.may_lack_expiries;
+        all = Page { steps: all.steps, may_lack_expiries, ..page };
         if all.next.is_empty() {
             return Ok(all);
         }
@@ -302,9 +315,6 @@ async fn preview(
         say(&format!(
             "{never_seen} stay deleted, because they were created after this point (see --revision)"
         ))?;
-    }
-    if found.hidden > 0 {
-        say(&format!("{} left out, because they are hidden (see --hidden)", found.hidden))?;
     }
     if may_harm_owners {
         warn("a member of 0.2.0 does not say which keys have a live lease or TTL. Such keys are changed too");

@@ -10,14 +10,14 @@ use crate::store::{Node, Parts};
 use crate::tools::tool::Failure;
 use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::report::warn;
-use crate::transfer::undo::{Hidden, Past, note_what_is_left, page, write_order};
+use crate::transfer::undo::{Past, note_what_is_left, page, write_order};
 use crate::transfer::{Point, archive, open_saved};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The keys of a prefix, and whether the prefix shows each of them.
-pub(super) type Versions = BTreeMap<Bytes, (Step, bool)>;
+/// The keys of a prefix.
+pub(super) type Versions = BTreeMap<Bytes, Step>;
 
 /// Opens an archive at `point`, or a file if there is no point.
 pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupError> {
@@ -41,25 +41,17 @@ fn head_of(state: &State) -> Head {
 }
 
 /// The steps that revert one revision of an archive. `present` is an empty page from the running cluster.
-pub(super) fn without(
-    path: &Path,
-    revision: i64,
-    prefix: &Bytes,
-    hidden: bool,
-    present: Page,
-) -> Result<Page, Failure> {
+pub(super) fn without(path: &Path, revision: i64, prefix: &Bytes, present: Page) -> Result<Page, Failure> {
     if !archive::is_archive(path) {
         return Err(format!("{} is no archive, so it has no single revisions", path.display()).into());
     }
     // Every store keeps the changes of its newest revision.
     let state = archive::state_at(path, Point::Revision(revision))?;
-    let hidden = if hidden { Hidden::Included } else { Hidden::Counted };
     let origin = Origin::of(&head_of(&state), &present);
     let mut all = present;
     loop {
-        let page = page(&state.store, state.time, (prefix, &all.next), Past::Without(revision), hidden)?;
+        let page = page(&state.store, state.time, (prefix, &all.next), Past::Without(revision))?;
         all.steps.extend(page.steps);
-        all.hidden += page.hidden;
         all.may_lack_expiries |= page.may_lack_expiries;
         all.next = page.next;
         if all.next.is_empty() {
@@ -104,8 +96,7 @@ fn end_foreign_ttls<'a>(origin: Origin, steps: impl Iterator<Item = &'a mut Step
 
 /// `present` is a page from the running cluster.
 pub(super) fn versions(records: Records, prefix: &Bytes, present: &Page) -> Result<Versions, BackupError> {
-    let (keys, mut versions, mut origin) =
-        (KeyRange::prefix(prefix.clone()), Versions::new(), Origin::OtherId);
+    let (mut versions, mut origin) = (Versions::new(), Origin::OtherId);
     // The directories with a TTL above the present node, with a slash.
     let mut expiring: Vec<(Vec<u8>, Directory)> = Vec::new();
     for record in records {
@@ -143,10 +134,10 @@ pub(super) fn versions(records: Records, prefix: &Bytes, present: &Page) -> Resu
                 let create_revision = write_order(lease, create_revision, !in_tree);
                 let step =
                     Step { key: key.clone(), wanted: Some(version), create_revision, ..Step::default() };
-                versions.extend(node.is_pair().then(|| (key, (step, keys.shows(&node)))));
+                versions.extend(node.is_pair().then_some((key, step)));
             }
         }
     }
-    end_foreign_ttls(origin, versions.values_mut().map(|(step, _)| step));
+    end_foreign_ttls(origin, versions.values_mut());
     Ok(versions)
 }

@@ -12,7 +12,7 @@
 //!
 //! # Limits
 //!
-//! - A time selects a revision by the clock of the leader, and that revision can be up to a second later.
+//! - A time selects a revision by the clock of the leader. A duration counts from the arrival of the request.
 //! - A plan still works after its revisions were compacted. But then nothing shows whether a missing key was
 //!   created and deleted again after the preview, so the command warns.
 //! - After a restart, a member may no longer know the TTLs of the directories inside a removed directory. The
@@ -26,4 +26,4 @@ mod tests;
 pub(crate) use judge::{BATCH_BYTES, BATCH_STEPS, Verdict, Write, judge};
 #[cfg(feature = "server")]
 pub(crate) use past::{FLAT_ORDER, note_what_is_left, write_order};
-pub(crate) use past::{Hidden, Past, page};
+pub(crate) use past::{Past, page};

@@ -3,6 +3,7 @@
 use crate::proto::undo::{Directory, Page, Step, Version};
 use crate::store::v3::{KeyRange, Revision};
 use crate::store::{ClusterTime, Node, Store};
+use crate::transfer::moment::{Moment, Reading};
 use crate::transfer::point::now_ms;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -39,40 +40,35 @@ pub(crate) enum Past {
         wall_ms: u64,
         /// For revisions without a wall clock. `None` if the cluster time may have stood still since.
         cluster: Option<ClusterTime>,
+        /// The revisions up to this cluster time are earlier, whatever the wall clocks say.
+        at_least: Option<ClusterTime>,
     },
     /// No keys. So the page lists all present ones.
     Empty,
 }
 
-/// What a page says about keys that are hidden below the prefix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hidden {
-    Secret,
-    Counted,
-    Included,
-}
-
 /// The old version of each of the first keys that have changed.
 #[derive(Default)]
 struct Found<'a> {
-    versions: BTreeMap<&'a [u8], (Option<&'a Node>, bool)>,
+    versions: BTreeMap<&'a [u8], Option<&'a Node>>,
 }
 
 impl<'a> Found<'a> {
     /// Keeps the first version that it gets for a key, and one key more than a page has.
-    fn add(&mut self, key: &'a [u8], old: Option<&'a Node>, is_shown: bool) {
+    fn add(&mut self, key: &'a [u8], old: Option<&'a Node>) {
         let is_full = self.versions.len() > PAGE_KEYS;
         if is_full && self.versions.last_key_value().is_some_and(|(last, _)| key > *last) {
             return;
         }
-        self.versions.entry(key).or_insert((old, is_shown));
+        self.versions.entry(key).or_insert(old);
         if self.versions.len() > PAGE_KEYS + 1 {
             self.versions.pop_last();
         }
     }
 }
 
-/// Returns the keys of `prefix` that have changed, beginning with `from`. The cluster ID is not set.
+/// Returns the keys of `prefix` that have changed, also hidden ones, beginning with `from`. The cluster ID is
+/// not set.
 ///
 /// # Errors
 /// The history does not contain `past`. The text says how far it reaches.
@@ -81,15 +77,12 @@ pub(crate) fn page(
     now: ClusterTime,
     (prefix, from): (&Bytes, &Bytes),
     past: Past,
-    hidden: Hidden,
 ) -> Result<Page, String> {
-    let all = KeyRange::prefix(prefix.clone());
-    let rest = KeyRange::new(prefix.max(from).clone(), all.range_end());
-    let may_know = |node: &Node| hidden != Hidden::Secret || all.shows(node);
+    let rest = KeyRange::new(prefix.max(from).clone(), KeyRange::prefix(prefix.clone()).range_end());
     let (mut found, revision) = (Found::default(), revision_of(store, now, past)?);
     if revision == 0 {
-        for node in store.all_pairs(&rest).filter(|node| may_know(node)).take(PAGE_KEYS + 1) {
-            found.add(node.key(), None, all.shows(node));
+        for node in store.all_pairs(&rest).take(PAGE_KEYS + 1) {
+            found.add(node.key(), None);
         }
     } else {
         let count = if matches!(past, Past::Without(_)) { 1 } else { usize::MAX };
@@ -98,39 +91,28 @@ pub(crate) fn page(
             .iter_from(revision + 1)
             .take(count)
             .flat_map(|later| later.all_events_in(&rest));
-        // A key can stop being hidden. Its hidden version must not look like a missing one.
-        let mut secret = std::collections::BTreeSet::new();
         for event in events {
-            let first = event.before.unwrap_or(event.node());
-            if !may_know(first) {
-                secret.insert(first.key());
-            } else if !secret.contains(first.key()) || found.versions.contains_key(first.key()) {
-                found.add(first.key(), event.before, all.shows(first));
-            }
+            found.add(event.before.unwrap_or(event.node()).key(), event.before);
         }
     }
     let (directories, is_complete) = directories_with_ttl(store, revision);
     let (mut page, mut bytes) = (Page { revision, ..Page::default() }, 0);
-    for (count, (key, (old, is_shown))) in found.versions.into_iter().enumerate() {
-        let is_listed = is_shown || hidden == Hidden::Included;
+    for (count, (key, old)) in found.versions.into_iter().enumerate() {
         if count == PAGE_KEYS || bytes >= PAGE_BYTES {
             page.next = Bytes::copy_from_slice(key);
             break;
-        } else if is_listed {
-            bytes += key.len() + old.map_or(0, Node::value_len);
-            let wanted = old.map(|node| version(node, &directories));
-            page.may_lack_expiries |= !is_complete && wanted.as_ref().is_some_and(|version| version.by_v2);
-            let create_revision =
-                old.map_or(0, |node| write_order(node.lease(), node.create_revision(), node.is_flat()));
-            page.steps.push(Step {
-                key: Bytes::copy_from_slice(key),
-                wanted,
-                create_revision,
-                ..Step::default()
-            });
-        } else {
-            page.hidden += 1;
         }
+        bytes += key.len() + old.map_or(0, Node::value_len);
+        let wanted = old.map(|node| version(node, &directories));
+        page.may_lack_expiries |= !is_complete && wanted.as_ref().is_some_and(|version| version.by_v2);
+        let create_revision =
+            old.map_or(0, |node| write_order(node.lease(), node.create_revision(), node.is_flat()));
+        page.steps.push(Step {
+            key: Bytes::copy_from_slice(key),
+            wanted,
+            create_revision,
+            ..Step::default()
+        });
     }
     page.wall_ms = store.revisions().wall_ms(revision).unwrap_or(0);
     if let Past::Without(number) = past {
@@ -166,10 +148,21 @@ fn revision_of(store: &Store, now: ClusterTime, past: Past) -> Result<i64, Strin
         }
         Past::Revision(revision) => Some(revision).filter(|revision| *revision >= earliest),
         Past::Without(revision) => (revision > earliest).then(|| revision - 1),
-        Past::Time { wall_ms, cluster } => {
-            let last = revisions.last_not_after(wall_ms);
+        Past::Time { wall_ms, cluster, at_least } => {
+            let reading = |revision: &Revision| Reading {
+                wall_ms: revision.origin.wall_ms,
+                cluster_ms: revision.time.0,
+            };
+            let present = Reading { wall_ms: now_ms(), cluster_ms: now.0 };
+            let moment =
+                Moment::find(wall_ms, revisions.iter_from(earliest).map(|it| reading(it)).chain([present]));
+            let is_earlier =
+                |revision: &Revision| moment.includes(reading(revision)) || Some(revision.time) <= at_least;
+            let last =
+                revisions.iter_from(earliest).take_while(|it| is_earlier(it)).last().map(|it| it.number);
+            let (is_known_earlier, last) = (last.is_some(), last.unwrap_or(earliest));
             match (revisions.wall_ms(last), cluster) {
-                (Some(written), _) => (written <= wall_ms && last >= earliest).then_some(last),
+                (Some(written), _) => (is_known_earlier || written <= wall_ms).then_some(last),
                 (None, Some(time)) => revisions.at_time(time),
                 (None, None) if revisions.get(last).is_none() => None,
                 (None, None) => {

@@ -1,4 +1,4 @@
-use super::{Hidden, Past, Write, judge, page};
+use super::{Past, Write, judge, page};
 use crate::proto::undo::{Directory, Outcome, Step, Steps, Version};
 use crate::replica::{MemberInfo, State};
 use crate::store::v3::{self, Changes, KeyRange, Op, Put, Txn};
@@ -48,10 +48,10 @@ impl Cluster {
         self.store.expire(self.now, usize::MAX);
     }
 
-    fn steps(&self, past: Past, hidden: Hidden) -> Result<Vec<Step>, String> {
+    fn steps(&self, past: Past) -> Result<Vec<Step>, String> {
         let (mut steps, mut from) = (Vec::new(), Bytes::new());
         loop {
-            let page = page(&self.store, self.now, (&"/a/".into(), &from), past, hidden)?;
+            let page = page(&self.store, self.now, (&"/a/".into(), &from), past)?;
             steps.extend(page.steps);
             from = page.next;
             if from.is_empty() {
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     fn preview(&self, revision: i64, revives: bool) -> Steps {
-        let mut steps = self.steps(Past::Revision(revision), Hidden::Included).unwrap();
+        let mut steps = self.steps(Past::Revision(revision)).unwrap();
         steps.sort_by_key(|step| step.wanted.is_some());
         for step in &mut steps {
             step.seen_revision = self.store.revision();
@@ -194,32 +194,20 @@ fn a_page_says_if_a_checkpoint_has_lost_the_directories() {
     state.store = cluster.store.clone();
     let loaded = State::from_records(&state.into_records().collect::<Vec<_>>(), limits).unwrap().store;
     let warns = |store| {
-        page(store, cluster.now, (&"/a/".into(), &Bytes::new()), Past::Revision(2), Hidden::Secret)
-            .unwrap()
-            .may_lack_expiries
+        page(store, cluster.now, (&"/a/".into(), &Bytes::new()), Past::Revision(2)).unwrap().may_lack_expiries
     };
     assert_eq!([&cluster.store, &loaded].map(warns), [false, true]);
 }
 
 #[test]
-fn hidden_keys_are_listed_only_on_request() {
+fn hidden_keys_come_back_hidden() {
     let mut cluster = Cluster::new();
     cluster.set("/a/_secret", "", None);
     cluster.set("/a/open", "", None);
-    let revision = cluster.store.revision();
+    let (revision, expected) = (cluster.store.revision(), cluster.keys());
     cluster.remove("/a");
-    for (hidden, expected) in
-        [(Hidden::Secret, (1, 0)), (Hidden::Counted, (1, 1)), (Hidden::Included, (2, 0))]
-    {
-        let page = page(
-            &cluster.store,
-            cluster.now,
-            (&"/a/".into(), &Bytes::new()),
-            Past::Revision(revision),
-            hidden,
-        );
-        assert_eq!(page.map(|page| (page.steps.len(), page.hidden)), Ok(expected));
-    }
+    cluster.apply(&cluster.preview(revision, false));
+    assert_eq!(cluster.keys(), expected);
 }
 
 #[test]
@@ -230,16 +218,21 @@ fn a_short_history_says_how_far_it_reaches() {
         cluster.wait(1000);
     }
     cluster.v3(v3::Command::Compact(3));
-    let value =
-        |past| cluster.steps(past, Hidden::Secret).map(|steps| steps[0].wanted.clone().unwrap().value);
-    let ago = |ms| Past::Time { wall_ms: 1, cluster: Some(ClusterTime(cluster.now.0.saturating_sub(ms))) };
+    let value = |past| cluster.steps(past).map(|steps| steps[0].wanted.clone().unwrap().value);
+    let ago = |ms| Past::Time {
+        wall_ms: 1,
+        cluster: Some(ClusterTime(cluster.now.0.saturating_sub(ms))),
+        at_least: None,
+    };
     for past in [Past::Revision(3), Past::Without(4), ago(3000), ago(2001)] {
         assert_eq!(value(past), Ok("3".into()), "{past:?}");
     }
     for past in [Past::Revision(2), Past::Revision(0), Past::Without(3), ago(3001), ago(u64::MAX)] {
         assert!(value(past).unwrap_err().contains("revision 3 (2 s ago)"), "{past:?}");
     }
-    assert!(value(Past::Time { wall_ms: 1, cluster: None }).unwrap_err().contains("no times"));
+    assert!(
+        value(Past::Time { wall_ms: 1, cluster: None, at_least: None }).unwrap_err().contains("no times")
+    );
     assert!(value(Past::Revision(6)).unwrap_err().contains("future"));
 }
 
@@ -250,7 +243,7 @@ fn many_keys_come_in_pages() {
         cluster.put(&format!("/a/{}", count * 7919 % 20_010), "", 0);
     }
     for past in [Past::Revision(1), Past::Empty] {
-        let steps = cluster.steps(past, Hidden::Secret).unwrap();
+        let steps = cluster.steps(past).unwrap();
         assert!(steps.iter().map(|step| &step.key[..]).eq(cluster.keys().keys().map(Vec::as_slice)));
     }
 }
