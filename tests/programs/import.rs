@@ -28,7 +28,14 @@ fn quorate(args: &[&str]) -> Result<String, String> {
 }
 
 fn import(data_dir: &Path, out: &Path) -> Result<String, String> {
-    quorate(&["import", "--from-dir", data_dir.to_str().unwrap(), "--out", out.to_str().unwrap()])
+    import_with(data_dir, out, &["--v3=false"])
+}
+
+fn import_with(data_dir: &Path, out: &Path, flags: &[&str]) -> Result<String, String> {
+    quorate(
+        &[&["import", "--from-dir", data_dir.to_str().unwrap(), "--out", out.to_str().unwrap()], flags]
+            .concat(),
+    )
 }
 
 /// The keys of a backup, in the form of [`comparable`].
@@ -126,7 +133,7 @@ fn check_backup_by_etcdctl(data_dir: &Path, expected: &BTreeMap<String, Value>) 
         .arg("--backup-dir")
         .arg(&saved);
     assert!(etcdctl.output().unwrap().status.success());
-    import(&saved, &imported).unwrap();
+    import_with(&saved, &imported, &[]).unwrap();
     let without_indexes = |keys: &BTreeMap<String, Value>| -> Vec<Value> {
         let is_in_order = |key: &str| key.rsplit('/').next().unwrap().len() == 20;
         let keys = keys.iter().filter(|(key, _)| !is_in_order(key));
@@ -253,7 +260,7 @@ fn users_come_along_and_everything_else_is_named() {
     etcd.connect().request(&Request::new("POST", "/v3/kv/put").json(&json!({"key": "Zm9v"}))).unwrap();
     send(Request::put("/v2/keys/torn", &format!("value={}", "T".repeat(4096))));
     let backup = etcd.data_dir.with_file_name("keys.gz");
-    assert!(import(&etcd.data_dir, &backup).unwrap().contains("in use by a running etcd"));
+    assert!(import_with(&etcd.data_dir, &backup, &[]).unwrap_err().contains("in use by a running etcd"));
     etcd.process.kill();
 
     // A power cut has kept the end of the last write from the disk.
@@ -265,14 +272,13 @@ fn users_come_along_and_everything_else_is_named() {
         .unwrap()
         .write_all_at(&[0; 8192], at.next_multiple_of(512) as u64)
         .unwrap();
+    let refused = import_with(&etcd.data_dir, &backup, &[]).unwrap_err();
+    assert!(
+        refused.contains("keys: 1 (foo)") && refused.contains("--v3=false") && !backup.exists(),
+        "{refused}"
+    );
     let output = import(&etcd.data_dir, &backup).unwrap();
-    for text in [
-        "incomplete write",
-        "keys: 1 (foo)",
-        "not UTF-8: 1 (/twin",
-        "same name: 1 (/twin",
-        "Users: 2, roles: 2",
-    ] {
+    for text in ["incomplete write", "not UTF-8: 1 (/twin", "same name: 1 (/twin", "Users: 2, roles: 2"] {
         assert!(output.contains(text), "{text}: {output}");
     }
 

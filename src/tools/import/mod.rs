@@ -111,6 +111,8 @@ mod tests {
             "import --abort",
             "import --abort --force",
             "import --from-dir d --out f --allow-damaged-end",
+            "import --v3 --from-dir d --out f",
+            "import --v3=false --from-dir d --out f",
         ] {
             assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());
         }

@@ -17,8 +17,12 @@ pub(crate) enum ImportError {
     Damaged { path: PathBuf, reason: String },
     #[error("{0} is in use by a running etcd; stop it first")]
     Running(PathBuf),
-    #[error("{0} has no keys of the v2 API. Repeat the command with --v3, which imports its v3 data: {1}")]
-    OnlyV3(PathBuf, String),
+    #[error(
+        "{0} has data of the v3 API: {1}. Repeat the command with --v3 to import it too, or with --v3=false to leave it out"
+    )]
+    HasV3(PathBuf, String),
+    #[error("{0}. To import only the keys of the v2 API, add --v3=false")]
+    UnreadableV3(Box<Self>),
     #[error(
         "{0} is a backup of Quorate, which needs no import: `quorate restore {0}` creates a cluster from it"
     )]

@@ -38,9 +38,9 @@ pub(crate) struct DirArgs {
     /// If the write-ahead log is damaged, import everything before the damage. Later writes are lost
     #[arg(long, requires = "from_dir")]
     allow_damaged_end: bool,
-    /// Also import the keys, leases, users and roles of the v3 API
-    #[arg(long, requires = "from_dir")]
-    v3: bool,
+    /// Also import the keys, leases, users and roles of the v3 API. If there are any, --v3=false leaves them out
+    #[arg(long, requires = "from_dir", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    v3: Option<bool>,
     /// Which API's value to keep if a key exists in both
     #[arg(long, value_name = "API", requires = "v3")]
     prefer: Option<Api>,
@@ -96,27 +96,20 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
         ..ReadOptions::default()
     };
     let Directory { store, auth, v3, log_end, .. } = etcd_dir::read(path, options, warnings)?;
-    // Then a backup without the v3 data would restore an empty cluster.
-    let lacks_v2_keys = store.node_count() == 0;
-    match v3 {
-        Ok(Some(database)) if args.v3 => {
+    match (v3, args.v3) {
+        (Ok(Some(database)), Some(true)) => {
             warnings.extend(database.is_doubtful.then(|| ImportError::Doubtful.to_string()));
             let auth = v3::choose_users((auth, &store), &database, args.users, warnings);
             let records = auth.and_then(|auth| v3::convert(database, &store, &auth, args.prefer, warnings));
             return Ok((v3::with_path(records.map_err(ImportError::Conflict)?, path), Some(log_end)));
         }
-        Ok(Some(database)) if lacks_v2_keys && database.describe().is_some() => {
-            return Err(ImportError::OnlyV3(path.clone(), database.describe().unwrap_or_default()));
+        (Ok(Some(database)), None) => {
+            database.describe().map_or(Ok(()), |contents| Err(ImportError::HasV3(path.clone(), contents)))?;
         }
-        Ok(Some(database)) => {
-            let left = |contents| format!("the data of the v3 API is not imported without --v3: {contents}");
-            warnings.extend(database.describe().map(left));
-        }
-        Ok(None) => {}
-        Err(error) if args.v3 || lacks_v2_keys => return Err(error),
-        Err(error) => {
-            warnings.push(format!("the data of the v3 API is not imported, and cannot be counted: {error}"));
-        }
+        (Err(error), Some(true)) => return Err(error),
+        (Err(error @ ImportError::Running(_)), None) => return Err(error),
+        (Err(error), None) => return Err(ImportError::UnreadableV3(error.into())),
+        (Ok(None), _) | (_, Some(false)) => {}
     }
     let auth = (auth.revision > 0).then(|| auth_record(&auth));
     let head = Head { store_index: store.index(), digest: store.digest(), auth, ..Head::default() };
