@@ -37,7 +37,11 @@ impl Moment {
             if reading.wall_ms <= wall_ms {
                 earlier = earlier.filter(|known| known.wall_ms > reading.wall_ms).or(Some(reading));
             } else {
-                later = later.filter(|known| known.wall_ms <= reading.wall_ms).or(Some(reading));
+                let nearest = later.filter(|known| known.wall_ms <= reading.wall_ms).unwrap_or(reading);
+                later = Some(nearest);
+                // A reading between two later ones that agree comes from a clock that was behind.
+                earlier = earlier
+                    .filter(|known| known.cluster_ms <= nearest.cluster_ms || !agree(nearest, reading));
             }
             if earlier.zip(later).is_some_and(|(earlier, later)| agree(earlier, later)) {
                 break;
@@ -79,7 +83,9 @@ fn cluster_time_overrules_only_a_wrong_clock() {
         (&[(100, 0), (110, 10), (500, 10), (510, 20)], &[(110, 2), (499, 2), (500, 3)]),
         // The clock was ahead, or behind.
         (&[(100, 0), (9000, 10), (120, 20), (140, 40)], &[(109, 1), (110, 2), (130, 3), (150, 4)]),
-        (&[(100, 0), (5, 10), (120, 20), (140, 40)], &[(109, 1), (110, 2), (130, 3), (150, 4)]),
+        (&[(100, 0), (5, 10), (120, 20), (140, 40)], &[(40, 0), (109, 1), (110, 2), (130, 3), (150, 4)]),
+        // It was ahead twice.
+        (&[(100, 0), (9000, 10), (120, 20), (9020, 30), (140, 40)], &[(115, 2), (125, 3), (135, 4)]),
         // It was ahead before the cluster was down.
         (&[(100, 0), (9000, 10), (120, 20), (500, 20)], &[(105, 1), (300, 3)]),
     ] {

@@ -124,6 +124,8 @@ def from_etcd(ctx):
     out = ctx.dir / "empty.gz"
     refused = ctx.run(ctx.programs["quorate"], "import", "--from-dir", restored, "--out", out)
     expect(refused.returncode == 1 and "with --v3" in refused.stderr and not out.exists(), f"an import of no keys: {refused}")
+    refused = ctx.run(ctx.programs["quorate"], "import", "--from-dir", snapshot, "--v3=false", "--out", out)
+    expect(refused.returncode == 1 and "only data of the v3 API" in refused.stderr, f"a snapshot without v3: {refused}")
 
     (ctx.dir / "copy").mkdir()
     shutil.copy(recent.data / "member/snap/db", ctx.dir / "copy")

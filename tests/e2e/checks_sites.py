@@ -8,7 +8,7 @@ import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from checking import FLEET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import FLEET, check, eventually, expect, expect_equal
 from cluster import free_port
 from hosts import Hosts
 from operating import quorate
@@ -438,15 +438,8 @@ def import_from_a_wiped_etcd(ctx, is_unobserved):
     for arguments in (("--cut-over", "--observe", "0"), ("--from", etcd.url), ("--abort",)):
         expect_refusal(*arguments)
     expect_equal(ctx.http("PUT", new.key("/dropped"), {"value": "v"}).status, 500, "a write that the cut-over would drop")
-
-    def force_cut_over(_):
-        done = run("--cut-over", "--force")
-        # The member reports the loss once, and that cancels a cut-over that is being committed. See deploy/migrate.md.
-        is_cancelled = done.returncode == 1 and "the etcd is still in charge: the etcd has lost changes" in done.stderr
-        expect_unless_busy(not is_cancelled, "the report of the loss has cancelled the cut-over")
-        expect(done.returncode == 0 and "lost its data" in done.stdout, f"the cut-over: {done.stdout} {done.stderr}")
-
-    retry(force_cut_over, times=2)
+    done = run("--cut-over", "--force")
+    expect(done.returncode == 0 and "lost its data" in done.stdout, f"the cut-over: {done.stdout} {done.stderr}")
     expect_equal([node["key"] for node in ctx.get(new, "/").node["nodes"]], ["/app"], "the directories")
     expect_equal([node["value"] for node in ctx.get(new, "/app").node["nodes"]], ["kept"] * 30, "the values")
 

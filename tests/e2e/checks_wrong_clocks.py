@@ -1,5 +1,6 @@
 """Archives, backups and `quorate undo` after a wall clock was wrong."""
 
+import datetime
 import glob
 import json
 import pathlib
@@ -36,6 +37,19 @@ def start_member(ctx, clock):
     return member
 
 
+def set_date(ctx, member, clock, days):
+    """Returns when the member stamps its writes with this clock, which it reads only once in a tick."""
+    clock.set(f"{days:+}d")
+
+    def has_date():
+        revision = Client(member).put("/tick", "")
+        listed = quorate(ctx, "changes", "/tick", "--json", "--since", revision - 1, *endpoints([member]))
+        stamp = datetime.datetime.fromisoformat(json.loads(listed)["time"]).timestamp()
+        return round((stamp - time.time()) / 86400) == days
+
+    eventually(has_date, PATIENCE, f"the member's date is off by {days} days")
+
+
 def pass_a_moment():
     """Returns a time between the last write and the next one."""
     time.sleep(0.1)
@@ -64,7 +78,7 @@ def archive(ctx):
     moments = {pass_a_moment(): "before"}
     put("later")
 
-    clock.set("+30d")
+    set_date(ctx, member, clock, 30)
     put("ahead")
     archiver.process.kill()
     member.kill()
@@ -72,7 +86,7 @@ def archive(ctx):
     archiver.process.start()
     put("restarted")
     put("still ahead")
-    clock.set("+0")
+    set_date(ctx, member, clock, 0)
     put("corrected")
     moments[pass_a_moment()] = "corrected"
     last = put("last")
@@ -98,18 +112,18 @@ def undo(ctx):
     client.put("/key", "first")
     good = client.put("/key", "good")
     before = pass_a_moment()
-    clock.set("-30d")
+    set_date(ctx, member, clock, -30)
     for _ in range(5):
         client.put("/key", "behind")
-    clock.set("+0")
+    set_date(ctx, member, clock, 0)
     corrected = client.put("/key", "corrected")
     expect_point(before, good)
 
     after = pass_a_moment()
     client.put("/key", "mistake")
-    clock.set("+30d")
+    set_date(ctx, member, clock, 30)
     client.put("/key", "ahead")
-    clock.set("+0")
+    set_date(ctx, member, clock, 0)
     expect_point(after, corrected)
     # The history begins later.
     quorate(ctx, "undo", "/key", "--to", "1h", "--yes", *endpoints([member]), code=1, says="reaches back only")

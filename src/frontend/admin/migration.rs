@@ -20,7 +20,7 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::member::Consistency;
 use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Event;
-use crate::transfer::migration::{SOURCE_LOST, has_lost_source, left_behind, split_credentials};
+use crate::transfer::migration::{SOURCE_LOST, has_lost_source, is_forced, left_behind, split_credentials};
 use bytes::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value, json};
@@ -103,7 +103,16 @@ pub(crate) async fn handle(
         Ok(parameters) => parameters,
         Err(reason) => return response::message(StatusCode::BAD_REQUEST, &reason),
     };
-    let before = app.member.summary().migration.clone();
+    // A member that lags would let an abort discard the only copy.
+    let consistency = if matches!(*method, Method::POST | Method::DELETE) {
+        Consistency::Linearizable
+    } else {
+        Consistency::Local
+    };
+    let before = match app.member.read(consistency).await {
+        Ok(view) => view.summary.migration.clone(),
+        Err(error) => return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+    };
     let phase = before.as_ref().map(|migration| migration.phase());
     let conflict = |reason: &str| response::message(StatusCode::CONFLICT, reason);
     if *method == Method::PUT {
@@ -139,12 +148,22 @@ pub(crate) async fn handle(
         Method::DELETE => MigrationStep::Abort(true),
         _ => return status(app, &parameters).await,
     };
+    if let (MigrationStep::CutOver(_), Some(migration)) = (&step, &before)
+        && !app.member.summary().auth.enabled
+        && let Ok(etcd) = app.forwarder.etcd(&migration.from, &migration.authorization)
+        && let Err(error) = etcd.check_open_cut_over(parameters.force).await
+    {
+        return conflict(&error.to_string());
+    }
     if let Err(error) = app.member.migrate(step).await {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
     let now = app.member.summary().migration.clone();
     if *method == Method::PUT && now.as_ref().is_none_or(|migration| migration.from != parameters.from) {
         return conflict("only a cluster in which no key was ever written can take over the keys of an etcd");
+    }
+    if *method == Method::DELETE && now.as_ref().is_some_and(|migration| migration.is_finished()) {
+        return conflict("this cluster has taken over meanwhile, and keeps its keys");
     }
     if now.is_some_and(|migration| parameters.also.iter().any(|key| !migration.also.contains(key)))
         && *method == Method::PUT
@@ -162,8 +181,8 @@ async fn status(app: &App, parameters: &Parameters) -> Response {
     let mut status = json!({ "phase": "none", "index": view.summary.index, "keys": view.summary.nodes });
     if let Some(migration) = &view.summary.migration {
         status["phase"] = match migration.phase() {
-            MigrationPhase::Copying => "copying",
-            MigrationPhase::CuttingOver => "cutting over",
+            MigrationPhase::Copying if !is_forced(migration) => "copying",
+            MigrationPhase::Copying | MigrationPhase::CuttingOver => "cutting over",
             MigrationPhase::Finished => "finished",
         }
         .into();

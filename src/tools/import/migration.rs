@@ -26,6 +26,9 @@ const SETTLE: Duration = Duration::from_millis(500);
 /// How long after a forwarded write the copy may reach its index, in seconds.
 const COPY_DELAY_MAX: u64 = 30;
 
+const HIDDEN_KEYS: &str = "An etcd cannot list its hidden keys (/_name). It may have some that the copy lacks, because \
+    nobody has changed them lately, used them through the new cluster, or named them with --also (deploy/migrate.md).";
+
 /// The response of `/v2/migration`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -100,8 +103,7 @@ pub(crate) async fn start(
         let new = also.iter().filter(|key| !known.contains(&Key::parse(key.as_bytes())));
         if let Some(new) = report::list("keys in --also with which this migration did not begin", new) {
             return Err(Failure::Refused(format!(
-                "{new}. To copy them, move the clients back to the etcd, run `quorate import --abort`, and begin \
-                 again with all keys"
+                "{new}. To copy them, read each of them once through the new cluster"
             )));
         }
     }
@@ -156,10 +158,8 @@ async fn copy(cluster: &Cluster<'_>) -> Result<String, Failure> {
         println!("{keys} keys and directories ({rate:.0}/s), {behind}{failure}");
         if is_in_sync {
             let summary = "The copy is in sync, and follows the changes. Now move the clients to the new cluster, and \
-                           then run `quorate import --cut-over`.\n\
-                           Not visible from outside: hidden keys (/_name) that have not changed recently, unless you \
-                           named them with --also.";
-            return Ok(summary.to_owned());
+                           then run `quorate import --cut-over`.";
+            return Ok(format!("{summary}\n{HIDDEN_KEYS}"));
         }
         sleep(PROGRESS_INTERVAL).await;
     }
@@ -181,7 +181,7 @@ pub(crate) async fn cut_over(cluster: &Cluster<'_>, force: bool, observe: u64) -
     let advice = if warn_of_left_behind(cluster).await {
         "Not everything was copied. Stop the etcd as soon as nobody needs what the warnings name, and keep its data."
     } else {
-        "Stop the etcd now, so that no client writes to it."
+        "Stop the etcd now, so that no client writes to it, and keep its data."
     };
     cluster.send(Method::POST, &format!("force={force}")).await?;
     loop {
@@ -189,7 +189,7 @@ pub(crate) async fn cut_over(cluster: &Cluster<'_>, force: bool, observe: u64) -
         match status.phase.as_str() {
             "finished" => {
                 return Ok(format!(
-                    "The new cluster has taken over with {} keys and directories. {}.\n{advice}",
+                    "The new cluster has taken over with {} keys and directories. {}.\n{HIDDEN_KEYS}\n{advice}",
                     status.keys,
                     printable(&status.report)
                 ));
@@ -197,6 +197,7 @@ pub(crate) async fn cut_over(cluster: &Cluster<'_>, force: bool, observe: u64) -
             "copying" => {
                 return Err(Failure::Refused(format!("the etcd is still in charge: {}", status.report)));
             }
+            "none" => return Err(Failure::Refused("the migration was aborted".to_owned())),
             _ => sleep(Duration::from_millis(100)).await,
         }
     }

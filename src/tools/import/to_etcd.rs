@@ -3,7 +3,7 @@
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Node};
 use crate::transfer::backup::{BackupError, BackupReader, Source};
-use crate::transfer::report::{list, warn};
+use crate::transfer::report::{list, name, warn};
 use crate::v2_client::{Client, Error, GetOptions, SetOptions};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
@@ -11,6 +11,9 @@ use std::path::Path;
 
 /// Number of concurrent requests. The etcd writes them to its disk together.
 const REQUESTS: usize = 64;
+
+/// Error code of the v2 API: the key does not exist.
+const KEY_NOT_FOUND: u16 = 100;
 
 /// Error code of the v2 API: the key already exists.
 const NODE_EXISTS: u16 = 105;
@@ -24,6 +27,8 @@ pub(crate) enum ExportError {
     Etcd(#[from] Error),
     #[error("the etcd already contains keys; delete them, or use another one")]
     NotEmpty,
+    #[error("the etcd already contains the hidden key {0}; delete it, or use another etcd")]
+    HasHiddenKey(String),
     #[error("the key {0:?} is not UTF-8, and cannot be copied")]
     NotUtf8(String),
 }
@@ -56,6 +61,14 @@ pub(crate) async fn copy_to_etcd(cluster: &Client, etcd: &Client) -> Result<Stri
     }
     if let Some(node) = nodes.iter().find(|node| std::str::from_utf8(&node.key).is_err()) {
         return Err(ExportError::NotUtf8(String::from_utf8_lossy(&node.key).into_owned()));
+    }
+    // The listing of the root does not show these.
+    for node in nodes.iter().filter(|node| node.key.starts_with(b"/_") && !node.key[1..].contains(&b'/')) {
+        match etcd.get(&String::from_utf8_lossy(&node.key), &GetOptions::default()).await {
+            Ok(_) => return Err(ExportError::HasHiddenKey(name(&node.key))),
+            Err(error) if error.api_code() == Some(KEY_NOT_FOUND) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     for node in nodes.iter_mut().filter(|node| node.lease != 0) {
         node.deadline_plus_one = leases.get(&node.lease).map_or(0, |deadline| deadline.saturating_add(1));

@@ -23,6 +23,8 @@ pub(crate) enum ImportError {
     HasV3(PathBuf, String),
     #[error("{0}. To import only the keys of the v2 API, add --v3=false")]
     UnreadableV3(Box<Self>),
+    #[error("{0} is no directory, and a snapshot has only data of the v3 API. Remove --v3=false")]
+    OnlyV3(PathBuf),
     #[error(
         "{0} is a backup of Quorate, which needs no import: `quorate restore {0}` creates a cluster from it"
     )]

@@ -82,6 +82,9 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
         return Err(ImportError::IsBackup(path.clone()));
     }
     if path.metadata().is_ok_and(|found| !found.is_dir()) {
+        if args.v3 == Some(false) {
+            return Err(ImportError::OnlyV3(path.clone()));
+        }
         return Ok((open_snapshot(path, !args.skip_hash_check)?.0, None));
     }
     if crate::storage::has_member(path) {

@@ -29,11 +29,11 @@ impl Found {
         let Self { refreshed, corrected, hidden, .. } = self;
         let shown = hidden.iter().take(HIDDEN_SHOWN).cloned().collect::<Vec<_>>().join(", ");
         let hidden = match hidden.len() {
-            0 => "none".to_owned(),
-            1..=HIDDEN_SHOWN => shown,
-            count => format!("{shown} and {} more", count - HIDDEN_SHOWN),
+            0 => String::new(),
+            1..=HIDDEN_SHOWN => format!(". Copied hidden keys: {shown}"),
+            count => format!(". Copied hidden keys: {shown} and {} more", count - HIDDEN_SHOWN),
         };
-        format!("{refreshed} TTLs were updated, {corrected} keys were corrected. Hidden keys: {hidden}")
+        format!("{refreshed} TTLs were updated, {corrected} keys were corrected{hidden}")
     }
 }
 
@@ -51,12 +51,6 @@ pub(super) struct Differences {
 /// Whether the migration copies a key.
 pub(super) fn is_copied(key: &Key) -> bool {
     !Key::parse(NOT_COPIED.as_bytes()).contains(key)
-}
-
-/// The hidden keys in the copy. A listing of a directory does not contain them, so each needs a
-/// listing of its own.
-pub(super) fn hidden_keys(store: &Store) -> impl Iterator<Item = Key> {
-    store.nodes().map(|node| node.to_key()).filter(|key| key.name().starts_with(b"_"))
 }
 
 /// Returns what must change so that the copy of `path` equals the listing. With `ttls`, this
@@ -155,6 +149,6 @@ mod tests {
         assert_eq!(keys, ["/dir", "/dir/new", "/old", "/refreshed"]);
         assert_eq!((found.removed, found.refreshed), (vec![Key::parse(b"/gone")], 1));
         assert_eq!(found.nodes[3].ttl_plus_one, 7001);
-        assert_eq!(hidden_keys(&store).collect::<Vec<_>>(), [Key::parse(b"/_hidden")]);
+        assert_eq!(super::super::hidden::hidden_keys(&store).collect::<Vec<_>>(), [Key::parse(b"/_hidden")]);
     }
 }

@@ -8,6 +8,9 @@
 //! Only the last one remains if the etcd has passed the index by more than its history of 1,000 events while no copier
 //! could ask it, or if a heartbeat has repeated the last event. It is no proof, because the events may be lost. But
 //! a false alarm costs only a new import.
+//!
+//! An etcd can lose changes with an intact directory too. Its snapshots replace bytes that are not UTF-8. When it
+//! replays its log after a restart, a request that names such bytes can fail, and all later indexes shift.
 
 use super::etcd::{Etcd, EtcdError, Listing};
 use super::watch::{Answer, CONFIRMED_SILENCE, watch};

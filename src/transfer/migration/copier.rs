@@ -7,19 +7,23 @@
 //! 3. When the operator requests the cut-over, it reads all keys again, because refreshed TTLs are
 //!    in no event, and ends the migration.
 //!
-//! If it fails, it puts the reason into the state, which also ends a cut-over. If the etcd has lost its data
-//! (`continuity`), nothing is copied any more, and only a forced cut-over or an abort ends the migration.
+//! If it fails, it puts the reason into the state, which also ends a cut-over (`failure`). If the etcd has lost its
+//! data (`continuity`), nothing is copied any more, and only a forced cut-over or an abort ends the migration.
 //!
 //! The changes that arrive during a listing wait in memory. To compare a listing of index 90 with
 //! the copy, the copier first applies the changes up to 90, and no others.
 
-use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
+use super::compare::{Found, compare, imported_event, is_copied};
 use super::continuity::{Census, LastEvent, SOURCE_LOST, STOPPED_COPIER, has_lost_source};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::follow;
+use super::failure::{self, is_forced};
+use super::hidden::{Named, hidden_keys, hidden_parts, notes};
 use super::queue::{Change, Receiver, queue};
 use crate::member::{BackendError, Consistency, Handle, Summary};
-use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
+use crate::replica::{
+    Import, Migration, MigrationCutOver, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep,
+};
 use crate::store::Key;
 use crate::system::supervisor;
 use crate::tls::TlsFiles;
@@ -94,7 +98,9 @@ pub(crate) async fn run(member: Handle, tls: TlsFiles) {
         let status = member.status();
         let leads = status.leader != 0 && status.leader == status.id;
         let Some(migration) = unfinished(&member.summary()).filter(|_| leads) else { continue };
-        let ended = if has_lost_source(&migration) {
+        let ended = if is_forced(&migration) && migration.phase() == MigrationPhase::Copying {
+            resume_forced(&member).await
+        } else if has_lost_source(&migration) {
             without_source(&member, &migration).await
         } else {
             copy(&member, &tls).await
@@ -113,13 +119,23 @@ fn unfinished(summary: &Summary) -> Option<Arc<Migration>> {
     summary.migration.clone().filter(|migration| !migration.is_finished())
 }
 
+/// Requests a forced cut-over again that a report has overtaken.
+async fn resume_forced(member: &Handle) -> Result<(), CopyError> {
+    // A new leader may not have applied yet that the cut-over has failed, or that the migration was aborted.
+    let summary = Arc::clone(&member.read(Consistency::Linearizable).await?.summary);
+    if unfinished(&summary).is_some_and(|migration| is_forced(&migration)) {
+        member.migrate(MigrationStep::CutOver(MigrationCutOver { force: true })).await?;
+    }
+    Ok(())
+}
+
 /// Copies until another member does so, or until a cut-over has succeeded or failed.
 async fn copy(member: &Handle, tls: &TlsFiles) -> Result<(), CopyError> {
     // A new leader may not have applied yet that its predecessor has stopped the migration.
     let summary = Arc::clone(&member.read(Consistency::Linearizable).await?.summary);
-    if unfinished(&summary).is_none_or(|migration| has_lost_source(&migration)) {
+    let Some(before) = unfinished(&summary).filter(|migration| !has_lost_source(migration)) else {
         return Ok(());
-    }
+    };
     let id = rand::random_range(..STOPPED_COPIER);
     member.migrate(MigrationStep::Claim(id)).await?;
     let Err(error) = copy_as(id, member, tls).await else { return Ok(()) };
@@ -129,24 +145,26 @@ async fn copy(member: &Handle, tls: &TlsFiles) -> Result<(), CopyError> {
         member.migrate(MigrationStep::Claim(STOPPED_COPIER)).await?;
         return Err(error);
     }
-    let reason = error.to_string();
-    if migration.phase() == MigrationPhase::CuttingOver || migration.report != reason {
+    // A copier that began before a forced cut-over may have waited for an etcd that this cut-over can do without.
+    let ends_forced = is_forced(&before) || matches!(error, CopyError::Failed(_));
+    if let Some(reason) = failure::reason(&migration, &error.to_string(), ends_forced) {
         member.migrate(MigrationStep::Fail(MigrationFailure { copier: id, reason })).await?;
     }
     Err(error)
 }
 
-/// Reports that the etcd has lost its data, or finishes a forced cut-over with what was copied before.
+/// Ends a cut-over after the etcd has lost its data. A forced one takes what was copied before.
 async fn without_source(member: &Handle, migration: &Migration) -> Result<(), CopyError> {
-    let is_cutting_over = migration.phase() == MigrationPhase::CuttingOver;
-    if is_cutting_over && migration.force {
+    if migration.phase() != MigrationPhase::CuttingOver {
+        return Ok(());
+    }
+    if migration.force {
         let finish =
             without_etcd("The etcd has lost its data", member.summary().index, migration.is_complete);
         return take_over(member, MigrationFinish { copier: STOPPED_COPIER, ..finish }).await;
     }
-    if is_cutting_over || migration.report != SOURCE_LOST {
-        let failure = MigrationFailure { copier: STOPPED_COPIER, reason: SOURCE_LOST.to_owned() };
-        member.migrate(MigrationStep::Fail(failure)).await?;
+    if let Some(reason) = failure::reason(migration, SOURCE_LOST, false) {
+        member.migrate(MigrationStep::Fail(MigrationFailure { copier: STOPPED_COPIER, reason })).await?;
     }
     Ok(())
 }
@@ -199,7 +217,7 @@ async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyErr
             sleep(PROBE_INTERVAL).await;
         }
     }));
-    Copier { member, etcd, id, changes, held: None, seen, is_complete }.run().await
+    Copier { member, etcd, id, changes, held: None, seen, is_complete, named: Named::default() }.run().await
 }
 
 /// What happens if a listing lacks keys of the copy. None is removed before all listings are counted.
@@ -223,6 +241,7 @@ struct Copier<'a> {
     seen: u64,
     /// Whether the state contains all keys that can be seen.
     is_complete: bool,
+    named: Named,
 }
 
 impl Copier<'_> {
@@ -232,13 +251,50 @@ impl Copier<'_> {
             if migration.phase() == MigrationPhase::CuttingOver {
                 return self.cut_over(&migration).await;
             }
+            // The report of an earlier copier has overtaken the cut-over, so `run` must request it again.
+            if is_forced(&migration) {
+                return Ok(());
+            }
             if !self.is_complete {
                 self.import_differences(&migration, false).await?;
                 self.is_complete = true;
                 self.import(Import::default()).await?;
             }
-            self.apply_changes(u64::MAX).await?;
+            if !self.copy_hidden_key().await? {
+                self.apply_changes(u64::MAX).await?;
+            }
         }
+    }
+
+    /// Copies one hidden path that a note or an event has named. Returns `false` if there is none.
+    async fn copy_hidden_key(&mut self) -> Result<bool, CopyError> {
+        let note = notes(&self.member.read(Consistency::Local).await?.store).next();
+        let paths: Vec<Key> = match &note {
+            Some((_, path)) => hidden_parts(path).collect(),
+            None => self.named.unlisted.pop_first().into_iter().collect(),
+        };
+        for path in &paths {
+            // Removals wait for a comparison of all keys, which would notice that the etcd has lost its data.
+            let (listing, census) = (self.etcd.list(&path.to_string()).await?, &mut Census::default());
+            self.import_listing(
+                path.clone(),
+                listing,
+                false,
+                Removals::Postpone(census),
+                &mut Found::default(),
+            )
+            .await?;
+        }
+        self.remove(note.map(|(key, _)| key).as_slice()).await?;
+        Ok(!paths.is_empty())
+    }
+
+    async fn remove(&self, keys: &[Key]) -> Result<(), CopyError> {
+        for keys in keys.chunks(1000) {
+            let removed = keys.iter().map(Key::to_bytes).collect();
+            self.import(Import { removed, ..Import::default() }).await?;
+        }
+        Ok(())
     }
 
     /// The migration, unless another copier has claimed it.
@@ -304,6 +360,7 @@ impl Copier<'_> {
             import.index = change.index();
             match change {
                 Change::Event(event) if is_copied(&Key::parse(event.node.key.as_bytes())) => {
+                    self.named.add_event(&Key::parse(event.node.key.as_bytes()), event.node.dir);
                     let event = imported_event(&event);
                     bytes += prost::Message::encoded_len(&event);
                     import.events.push(event);
@@ -333,6 +390,9 @@ impl Copier<'_> {
         let view = self.member.read(Consistency::Local).await?;
         let mut hidden: BTreeSet<Key> = hidden_keys(&view.store).collect();
         hidden.extend(migration.also.iter().map(|path| Key::parse(path.as_bytes())));
+        let (notes, noted): (Vec<Key>, Vec<Key>) = notes(&view.store).unzip();
+        hidden.extend(noted.iter().flat_map(hidden_parts));
+        hidden.append(&mut self.named.unlisted);
         drop(view);
         let mut found = Found::default();
         let etcd = Arc::clone(&self.etcd);
@@ -359,6 +419,7 @@ impl Copier<'_> {
             let listing = etcd.list(&path.to_string()).await?;
             self.import_listing(path, listing, ttls, Removals::Apply, &mut found).await?;
         }
+        self.remove(&notes).await?;
         Ok(found)
     }
 
@@ -402,10 +463,7 @@ impl Copier<'_> {
         }
         found.refreshed += differences.refreshed;
         found.corrected += differences.nodes.len() + differences.removed.len() - differences.refreshed;
-        for keys in differences.removed.chunks(1000) {
-            let removed = keys.iter().map(Key::to_bytes).collect();
-            self.import(Import { removed, ..Import::default() }).await?;
-        }
+        self.remove(&differences.removed).await?;
         let (mut nodes, mut bytes) = (Vec::new(), 0);
         for node in differences.nodes {
             bytes += prost::Message::encoded_len(&node);

@@ -27,6 +27,12 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long [`Etcd::check`] may take. `quorate import` waits for 5 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How long [`Etcd::check_open_cut_over`] may take. The same request must also write to the log.
+const RIGHTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const USERS_MISSING: &str = "authentication is enabled in the etcd, but not in the new cluster, where \
+    everybody could change all keys. Before the cut-over, create the users there and enable it, or disable it in the etcd";
+
 /// How often [`Etcd::probe`] should run, and how long it waits before it asks the other members too.
 /// Each probe adds an entry to the log of the etcd.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -292,9 +298,22 @@ impl Etcd {
         }
     }
 
+    /// Checks that a cluster without authentication may take over. With `force`, the etcd may be lost.
+    pub(crate) async fn check_open_cut_over(&self, force: bool) -> Result<(), EtcdError> {
+        let no_answer = |_| Err(EtcdError::Unreachable("no answer in time".to_owned()));
+        match timeout(RIGHTS_TIMEOUT, self.checks_rights()).await.unwrap_or_else(no_answer) {
+            Ok(true) => Err(EtcdError::Unsuitable(USERS_MISSING)),
+            Err(error) if !force => Err(error),
+            Ok(false) | Err(_) => Ok(()),
+        }
+    }
+
     /// Whether authentication is enabled in the etcd. Old versions have none.
     pub(super) async fn checks_rights(&self) -> Result<bool, EtcdError> {
         let response = self.get_path("/v2/auth/enable".to_owned()).await?;
+        if response.status().is_server_error() {
+            return Err(EtcdError::NoQuorum(format!("{} from {}", response.status(), response.url())));
+        }
         let is_missing = response.status() == StatusCode::NOT_FOUND;
         let body = read_body(response, LISTING_BYTES_MAX).await?;
         Ok(!is_missing && !String::from_utf8_lossy(&body).replace(' ', "").contains(r#""enabled":false"#))

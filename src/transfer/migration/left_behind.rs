@@ -1,7 +1,7 @@
 //! Finds out what the etcd has, but a migration does not copy.
 
 use super::compare::NOT_COPIED;
-use super::etcd::{Etcd, EtcdRequest, read_body};
+use super::etcd::{Etcd, EtcdRequest, USERS_MISSING, read_body};
 use crate::auth::{Auth, ROOT};
 use crate::member::View;
 use crate::store::Key;
@@ -88,9 +88,7 @@ async fn own_keys(etcd: &Etcd) -> Option<Vec<String>> {
 async fn users(etcd: &Etcd, own: &Auth) -> Option<Vec<String>> {
     let is_enabled = etcd.checks_rights().await.ok()?;
     if is_enabled && !own.enabled {
-        let text = "authentication is enabled in the etcd, but not in the new cluster. Users and roles are not copied, \
-                    so everybody may read and change all keys after the cut-over";
-        return Some(vec![text.to_owned()]);
+        return Some(vec![USERS_MISSING.to_owned()]);
     }
     let (Some(mut users), Some(mut roles)) = (names(etcd, "user").await, names(etcd, "role").await) else {
         // etcd 2.0 has no users. Later versions show them only to root.

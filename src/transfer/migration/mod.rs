@@ -24,8 +24,7 @@
 //!
 //! # What cannot be copied
 //!
-//! - Hidden keys (`_name`) that nobody changes, unless the operator names their directory. etcd lists
-//!   them only if it is asked for exactly this directory. Their changes are in its event history.
+//! - Hidden keys (`_name`) that no event, no client of this cluster and no operator names (`hidden`).
 //! - Bytes of keys and values that are not UTF-8: etcd replaces them in its responses.
 //! - Users and roles, and the keys of the v3 API.
 //!
@@ -36,7 +35,9 @@ mod continuity;
 mod copier;
 mod etcd;
 mod events;
+mod failure;
 mod forwarder;
+mod hidden;
 mod left_behind;
 mod queue;
 #[cfg(test)]
@@ -46,5 +47,7 @@ mod watch;
 pub(crate) use continuity::{SOURCE_LOST, has_lost_source};
 pub(crate) use copier::run as copy_from_etcd;
 pub(crate) use etcd::{EtcdError, EtcdRequest, index_of, read_body, split_credentials};
+pub(crate) use failure::is_forced;
 pub(crate) use forwarder::Forwarder;
+pub(crate) use hidden::keep_hidden;
 pub(crate) use left_behind::left_behind;

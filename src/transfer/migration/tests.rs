@@ -3,9 +3,12 @@
 
 use super::etcd::Etcd;
 use super::events::follow;
+use super::failure::{self, is_forced};
 use super::queue::{Change, queue};
 use crate::member::Consistency;
-use crate::replica::{Migration, MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
+use crate::replica::{
+    Migration, MigrationCutOver, MigrationFailure, MigrationPhase, MigrationSource, MigrationStep,
+};
 use crate::store::Key;
 use crate::tls::TlsFiles;
 use crate::wait::{eventually, wait_for};
@@ -298,4 +301,47 @@ async fn an_etcd_that_never_answers_is_lost() {
     // The cut-over itself waits 20 s for the etcd.
     let lifetime_ms = deadline.0 - before.0;
     assert!(lifetime_ms > 50_000, "the key expires before its client can refresh it: {lifetime_ms} ms");
+}
+
+/// Waits for the end of a forced cut-over, as `quorate import` does.
+async fn end_of_forced(cluster: &Cluster) -> Arc<Migration> {
+    cluster.wait_until(|migration| !is_forced(migration)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copier_that_waits_for_the_etcd_cancels_no_forced_cut_over() {
+    let etcd = FakeEtcd::start(3, 10, Fault::Silent).await;
+    let cluster = Cluster::start(0).await;
+    cluster.copy(&etcd, 1).await;
+    // One request each comes from the copier, its two tasks, and the forwarder.
+    eventually("the requests", async || etcd.state.lock().unwrap().requests >= 4).await;
+    cluster.cut_over(true).await;
+    let migration = end_of_forced(&cluster).await;
+    assert!(migration.is_finished() && migration.report.contains("not complete"), "{migration:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_that_overtakes_a_forced_cut_over_does_not_cancel_it() {
+    let etcd = FakeEtcd::start(3, 10, Fault::None).await;
+    let cluster = Cluster::start(0).await;
+    cluster.copy(&etcd, 1).await;
+    let seen = cluster.wait_until(|migration| migration.is_complete).await;
+    let reason = failure::reason(&seen, "no member answers", false).unwrap();
+    etcd.set_fault(Fault::NoQuorum);
+    cluster.cut_over(true).await;
+    cluster.step(MigrationStep::Fail(MigrationFailure { copier: seen.copier, reason })).await;
+    etcd.set_fault(Fault::None);
+    let migration = end_of_forced(&cluster).await;
+    assert!(migration.is_finished(), "{migration:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_cut_over_that_cannot_succeed_ends() {
+    let etcd = FakeEtcd::start(1, 300_000, Fault::None).await;
+    let cluster = Cluster::start(200_000).await;
+    cluster.copy(&etcd, 1).await;
+    cluster.wait_until(|migration| migration.report.contains("space exceeded")).await;
+    cluster.cut_over(true).await;
+    let migration = end_of_forced(&cluster).await;
+    assert!(!migration.is_finished() && migration.report.contains("space exceeded"), "{migration:?}");
 }

@@ -71,7 +71,7 @@ fn whatever_stays_in_the_etcd_is_named() {
     });
     assert!(warnings.iter().all(|warning| output.contains(warning)), "{output}");
     assert!(
-        output.contains(r"Hidden keys: /_a\n\u{1b}, /_b.") && !output.contains("Stop the etcd now"),
+        output.contains(r"Copied hidden keys: /_a\n\u{1b}, /_b.") && !output.contains("Stop the etcd now"),
         "{output}"
     );
     assert_eq!(new.connect().get(&format!("/v2/keys{deep}")).unwrap().status, 200);

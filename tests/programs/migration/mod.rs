@@ -205,6 +205,10 @@ fn a_lost_etcd_is_replaced_and_a_migration_is_aborted() {
     assert_eq!(request(quorate.addresses[0], &write()).status, 401);
     let set = request(quorate.addresses[0], &by_root(write()));
     assert_eq!(set.status, 201);
+    for flags in [&["--observe", "0"][..], &["--force"]] {
+        let refused = finish(import(&[&["--to", &to, "--cut-over"], flags].concat())).unwrap_err();
+        assert!(refused.lines().last().unwrap().contains("everybody could change all keys"), "{refused}");
+    }
     let disable = by_root(Request::new("DELETE", "/v2/auth/enable"));
     assert_eq!(request(etcd.addresses[0], &disable).status, 200);
     let index = request(etcd.addresses[0], &Request::get("/v2/keys/a")).index().unwrap();
@@ -237,8 +241,14 @@ fn a_lost_etcd_is_replaced_and_a_migration_is_aborted() {
     let refused = finish(import(&["--from", &to, "--to", &other.client_url])).unwrap_err();
     assert!(refused.contains("is not UTF-8"), "{refused}");
     request(quorate.addresses[0], &Request::new("DELETE", not_utf8));
+    for server in [quorate.addresses[0], other.address] {
+        assert!(request(server, &Request::put("/v2/keys/_hidden", "value=5")).is_written());
+    }
+    let refused = finish(import(&["--from", &to, "--to", &other.client_url])).unwrap_err();
+    assert!(refused.contains("already contains the hidden key /_hidden"), "{refused}");
+    request(other.address, &Request::new("DELETE", "/v2/keys/_hidden"));
     let output = finish(import(&["--from", &to, "--to", &other.client_url])).unwrap();
-    assert!(output.contains("Copied 3 keys"), "{output}");
+    assert!(output.contains("Copied 4 keys"), "{output}");
     let found = request(other.address, &Request::get("/v2/keys/a")).json();
     assert!((1..=100).contains(&found["node"]["ttl"].as_u64().unwrap()), "{found}");
     let refused = finish(import(&["--from", &to, "--to", &other.client_url])).unwrap_err();

@@ -155,4 +155,11 @@ fn clients_with_certificates_keep_exactly_their_rights() {
         );
     }
     assert!(etcd.send(Request::get("/v2/keys/dir/own")).contains(r#""value":"new""#));
+
+    // The etcd gives the rights of this user to each request that the member forwards without a password.
+    etcd.put("/v2/auth/users/new", &json!({"user": "new", "password": "password-of-new", "roles": ["root"]}));
+    new.put("/v2/auth/roles/guest", &json!({"role": "guest", "revoke": all}));
+    new.put("/v2/auth/roles/guest", &json!({"role": "guest", "grant": rights}));
+    let listing = new.member.connect().request(&Request::get("/v2/keys/dir")).unwrap().text();
+    assert!(listing.contains("/dir/own") && !listing.contains("SECRET"), "{listing}");
 }

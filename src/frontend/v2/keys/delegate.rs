@@ -1,7 +1,8 @@
-//! Forwards the requests of clients that log in by certificate, during a migration.
+//! Forwards the requests of clients without a password, during a migration.
 //!
-//! A certificate cannot be passed on, so the etcd sees the user of `--from`, who has more rights. Only
-//! this cluster protects the keys then. Therefore, the etcd gets exactly the request that was checked,
+//! A certificate cannot be passed on, so the etcd sees the user of `--from`, who has more rights. It
+//! takes a guest for the user that the member's certificate names, if it has such a user. Only this
+//! cluster protects the keys then. Therefore, the etcd gets exactly the request that was checked,
 //! instead of text that it might parse differently, and the client gets only what it may read.
 
 use super::params::KeysRequest;

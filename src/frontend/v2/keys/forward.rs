@@ -23,7 +23,9 @@ use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, WatchRequest};
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
-use crate::transfer::migration::{EtcdError, EtcdRequest, SOURCE_LOST, has_lost_source, index_of, read_body};
+use crate::transfer::migration::{
+    EtcdError, EtcdRequest, SOURCE_LOST, has_lost_source, index_of, keep_hidden, read_body,
+};
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Request, Uri};
 use std::sync::Arc;
@@ -65,20 +67,21 @@ pub(super) async fn handle(
         Err(error) => return reply::error(&error),
     };
     let authorization = request.headers().get(AUTHORIZATION).filter(|header| !header.is_empty()).cloned();
-    // Set for a user without a password, but never for a guest.
-    let certified = match check_request(app, &caller, &parsed).await {
-        Ok(permit) => permit.filter(|permit| authorization.is_none() && permit.user().is_some()),
+    // Without a password, the etcd may grant more permissions than the client has (`delegate`).
+    let passwordless = match check_request(app, &caller, &parsed).await {
+        Ok(permit) => permit.filter(|_| authorization.is_none()),
         Err(refusal) => return refusal.respond_for_key(),
     };
     let method = request.method().clone();
-    let outgoing = if certified.is_some() {
+    let outgoing = if passwordless.is_some() {
         delegate::request(method, path_and_query.split('?').next().unwrap_or_default(), &parsed)
     } else {
         let content_type = request.headers().get(CONTENT_TYPE).cloned();
         EtcdRequest { method, path_and_query, content_type, authorization, body: form }
     };
-    match forward(app, outgoing, certified.is_some()).await {
-        Ok(Some(Ok(answer))) => match certified.filter(|permit| !shows_all(permit, &parsed)) {
+    let is_delegated = passwordless.as_ref().is_some_and(|permit| permit.user().is_some());
+    match forward(app, parsed.key(), outgoing, is_delegated).await {
+        Ok(Some(Ok(answer))) => match passwordless.filter(|permit| !shows_all(permit, &parsed)) {
             Some(permit) => respond_filtered(app, connection, answer, &parsed, &permit).await,
             None => respond(answer),
         },
@@ -107,6 +110,7 @@ fn path_and_query(key: &Key, uri: &Uri) -> String {
 /// over. If `is_delegated`, sends the request as the user of `--from`.
 async fn forward(
     app: &App,
+    key: &Key,
     mut request: EtcdRequest,
     is_delegated: bool,
 ) -> Result<Option<Result<reqwest::Response, EtcdError>>, BackendError> {
@@ -124,7 +128,9 @@ async fn forward(
         if is_delegated {
             request.authorization = etcd.authorization();
         }
-        etcd.send(&request).await
+        let answer = etcd.send(&request).await?;
+        Box::pin(keep_hidden(&app.member, &etcd, key, answer.status().is_success())).await;
+        Ok(answer)
     };
     let answer = answer.await;
     let is_write = request.is_write();
@@ -228,7 +234,10 @@ async fn watch_copy(
     let migration = app.member.summary().migration.clone().filter(|migration| !migration.is_finished());
     let index = async {
         let migration = migration?;
-        app.forwarder.etcd(&migration.from, &migration.authorization).ok()?.index(false).await.ok()
+        let etcd = app.forwarder.etcd(&migration.from, &migration.authorization).ok()?;
+        let index = etcd.index(false).await.ok()?;
+        Box::pin(keep_hidden(&app.member, &etcd, &request.key, false)).await;
+        Some(index)
     };
     let index = index.await;
     // The copy also serves watches while the etcd does not answer.
