@@ -50,16 +50,26 @@ impl Moment {
         Self { wall_ms, earlier, later }
     }
 
+    /// The cluster time at this time. It is counted back from the `next` reading, unless that has a wrong clock.
+    pub(crate) fn cluster_ms(&self, next: Reading) -> u64 {
+        let is_wrong = |later: &Reading| {
+            !(self.wall_ms..=later.wall_ms.saturating_add(SKEW_MS_MAX)).contains(&next.wall_ms)
+        };
+        let next = self.later.filter(is_wrong).unwrap_or(next);
+        next.cluster_ms.saturating_sub(next.wall_ms.saturating_sub(self.wall_ms))
+    }
+
     /// Whether a reading is not later than this time.
     pub(crate) fn includes(&self, reading: Reading) -> bool {
         let Reading { wall_ms, cluster_ms } = reading;
         let is_ahead_of = |other: &Reading| wall_ms > other.wall_ms.saturating_add(SKEW_MS_MAX);
         let is_behind = |other: &Reading| wall_ms.saturating_add(SKEW_MS_MAX) < other.wall_ms;
+        let earliest = |later: Reading| later.cluster_ms.saturating_sub(later.wall_ms - self.wall_ms);
         if wall_ms <= self.wall_ms {
             let latest = |earlier: Reading| earlier.cluster_ms.saturating_add(self.wall_ms - earlier.wall_ms);
-            return self.earlier.filter(is_behind).is_none_or(|earlier| cluster_ms <= latest(earlier));
+            return self.earlier.filter(is_behind).is_none_or(|earlier| cluster_ms <= latest(earlier))
+                || self.later.is_some_and(|later| cluster_ms <= earliest(later));
         }
-        let earliest = |later: Reading| later.cluster_ms.saturating_sub(later.wall_ms - self.wall_ms);
         self.later.filter(is_ahead_of).is_some_and(|later| cluster_ms <= earliest(later))
             || self.earlier.filter(is_ahead_of).is_some_and(|earlier| cluster_ms < earlier.cluster_ms)
     }

@@ -104,8 +104,8 @@ enum Goal {
     End,
 }
 
-/// Searches the log after a base for the clocks around a time.
-fn find_moment(run: &Run, base: &Base, ms: u64) -> Moment {
+/// Searches the log after a base for the clocks around `ms`. `time` is the cluster time of that base.
+fn find_moment(run: &Run, base: &Base, time: ClusterTime, ms: u64) -> Moment {
     // Confirmations have the clock of any member. Only the last one counts, because no entry may follow a wrong one.
     let last = Cell::new(None);
     let chunks = run.chunks(run.segment_after(base).unwrap_or(0)).filter_map(Result::ok);
@@ -114,7 +114,8 @@ fn find_moment(run: &Run, base: &Base, ms: u64) -> Moment {
         chunk.entries
     });
     let confirmed = std::iter::once_with(|| last.get().as_ref().map(Reading::of)).flatten();
-    Moment::find(ms, entries.map(|entry| reading_of(&entry.at(0))).chain(confirmed))
+    let of_base = std::iter::once(Reading { wall_ms: base.wall_ms, cluster_ms: time.0 });
+    Moment::find(ms, of_base.chain(entries.map(|entry| reading_of(&entry.at(0)))).chain(confirmed))
 }
 
 fn reading_of(entry: &Entry) -> Reading {
@@ -134,7 +135,7 @@ fn replay(
 ) -> Result<Result<State, String>, BackupError> {
     let goal = match point {
         Point::Revision(revision) => Goal::Revision(revision),
-        Point::Time(ms) => Goal::Time(ms, find_moment(run, base, ms)),
+        Point::Time(ms) => Goal::Time(ms, find_moment(run, base, state.time, ms)),
         Point::Latest => Goal::End,
     };
     let (mut progress, mut reached_ms) = (Progress::new("applying the log"), base.wall_ms);
@@ -214,9 +215,8 @@ fn apply(
     goal: Goal,
     time: &mut Option<ClusterTime>,
 ) -> Result<bool, String> {
-    let mut note = |ms: u64, later: Reading| {
-        let cluster_ms = later.cluster_ms.saturating_sub(later.wall_ms.saturating_sub(ms));
-        time.get_or_insert(ClusterTime(cluster_ms.min(COUNTER_MAX)));
+    let mut note = |moment: Moment, next: Reading| {
+        time.get_or_insert(ClusterTime(moment.cluster_ms(next).min(COUNTER_MAX)));
     };
     for entry in entries_after(chunk, state.applied.index)? {
         let entry = tokens::with_names_of(&state.store, entry);
@@ -227,8 +227,8 @@ fn apply(
                     return Ok(true);
                 }
             }
-            Goal::Time(ms, moment) if !moment.includes(reading_of(&entry)) => {
-                note(ms, reading_of(&entry));
+            Goal::Time(_, moment) if !moment.includes(reading_of(&entry)) => {
+                note(moment, reading_of(&entry));
                 return Ok(true);
             }
             Goal::Time(..) | Goal::End => state.replay(&[entry])?,
@@ -238,7 +238,7 @@ fn apply(
         && let Goal::Time(ms, moment) = goal
         && (confirmed.wall_ms == ms || (confirmed.wall_ms > ms && !moment.includes(confirmed)))
     {
-        note(ms, confirmed);
+        note(moment, confirmed);
     }
     Ok(false)
 }

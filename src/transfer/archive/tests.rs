@@ -8,6 +8,7 @@ use crate::replica::{MemberInfo, State};
 use crate::store::{HistoryLimits, Key};
 use crate::transfer::Point;
 use crate::transfer::backup::{BackupFile, BackupStream};
+use crate::transfer::point::show_time;
 use prost::Message as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ impl Source {
         state.store.start_v3();
         let mut source = Self { state, second: 0, skew_ms: 0, dir: TempDir::new().unwrap(), writer: None };
         source.restart();
+        assert!(source.writer().admit(&mut Chunk::default()).unwrap());
         source.follow(1);
         source.save_base();
         source
@@ -124,7 +126,11 @@ impl Source {
     fn second_at(&self, point: Point) -> Result<u64, String> {
         let state = state_at(self.path(), point).map_err(|error| error.to_string())?;
         if let Point::Time(ms) = point {
-            assert!(state.time.0 == ms || ms % 1000 == 0, "{:?} at {ms}", state.time);
+            assert!(
+                state.time.0.saturating_add_signed(self.skew_ms) == ms || ms % 1000 == 0,
+                "{:?} at {ms}",
+                state.time
+            );
         }
         let value = state.store.get(&Key::parse(b"/second")).unwrap().to_value();
         Ok(str::from_utf8(&value).unwrap().parse().unwrap())
@@ -436,30 +442,34 @@ fn another_bootstrap_is_refused_without_a_common_member() {
 #[test]
 fn a_wrong_clock_deletes_no_point_and_moves_none() {
     const MONTH_MS: i64 = 30 * 86_400_000;
-    for skew_ms in [MONTH_MS, -MONTH_MS] {
+    // The cluster was down for this time, which leaves room for a clock that is behind.
+    const DOWN_MS: i64 = 2 * MONTH_MS;
+    for wrong_ms in [MONTH_MS, -MONTH_MS] {
         let mut source = Source::new();
-        // Room for a clock that is behind.
-        let start = 2 * MONTH_MS.unsigned_abs() / 1000;
-        source.second = start;
+        source.skew_ms = DOWN_MS;
         source.follow(1);
         source.save_base();
-        source.writer().expire(|_| {}).unwrap();
-        for skew_ms in [0, skew_ms, 0] {
-            source.skew_ms = skew_ms;
+        for error_ms in [0, wrong_ms, 0] {
+            source.skew_ms = DOWN_MS + error_ms;
             source.follow(2);
             source.save_base();
             source.restart();
             source.writer().expire(|line| panic!("{line}")).unwrap();
         }
-        for second in start + 1..start + 7 {
-            assert_eq!(source.second_at(Point::Time(second * 1000 + 600)), Ok(second), "{skew_ms}");
+        source.idle_until(8000);
+        for second in 2..8 {
+            let point = Point::Time(DOWN_MS.unsigned_abs() + second * 1000 + 600);
+            assert_eq!(source.second_at(point), Ok(second), "{wrong_ms}");
         }
-        let end = format!("{} (revision 10)", super::super::point::show_time(source.wall_ms()));
-        assert!(check(source.path()).unwrap().lines[0].ends_with(&end), "{skew_ms}");
-        assert!(source.second_at(Point::Time(source.wall_ms() + 1)).unwrap_err().contains(&end), "{skew_ms}");
+        let end = format!("{} (revision {})", show_time(source.wall_ms()), source.state.store.revision());
+        assert!(check(source.path()).unwrap().lines[0].ends_with(&end), "{wrong_ms}");
+        assert!(
+            source.second_at(Point::Time(source.wall_ms() + 1)).unwrap_err().contains(&end),
+            "{wrong_ms}"
+        );
 
         // The base of the wrong clock expires with the others.
-        source.expire_at(source.wall_ms() + KEEP_MS);
-        assert_eq!(Run::all(source.path()).unwrap()[0].end.bases.len(), 1, "{skew_ms}");
+        source.expire_at(8000 + KEEP_MS);
+        assert_eq!(Run::all(source.path()).unwrap()[0].end.bases.len(), 1, "{wrong_ms}");
     }
 }
