@@ -7,9 +7,11 @@
 
 use super::advice;
 use super::parameters::Failure;
-use super::status_document::{ListedMember, MemberStatus, Requests, V3Status};
+use super::status_document::{CallerStatus, ListedMember, MemberStatus, Requests, V3Status};
 use super::v3_lists::Availability;
+use crate::auth::Access;
 use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{is_healthy, readiness};
 use crate::frontend::shared::statistics::counters::{Counters, FAILURE_STATUSES, RequestKind};
@@ -21,9 +23,12 @@ use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use std::sync::atomic::Ordering;
 
+/// Number of directories that the status lists for its caller.
+const DIRECTORIES_MAX: usize = 20;
+
 /// Responds to `/v2/status`.
-pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
-    let mut response = match find_document(app, query).await {
+pub(crate) async fn handle(app: &App, query: Option<&str>, caller: Caller) -> Response {
+    let mut response = match find_document(app, query, &caller).await {
         Ok(document) => response::json(StatusCode::OK, document),
         Err(failure) => failure.respond(),
     };
@@ -31,12 +36,16 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
     response
 }
 
-async fn find_document(app: &App, query: Option<&str>) -> Result<Bytes, Failure> {
+async fn find_document(app: &App, query: Option<&str>, caller: &Caller) -> Result<Bytes, Failure> {
     // Released versions ignore the query, so other parameters are no error.
-    let named = query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("member="));
+    let parameter = |name| query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix(name));
+    let named = parameter("member=");
     let id = named.map(|id| u64::from_str_radix(id, 16)).transpose();
     let id = id.map_err(|_| Failure::invalid("the parameter member is not a hexadecimal ID"))?;
-    let Some(id) = id.filter(|id| *id != app.member.status().id) else { return Ok(document(app)) };
+    let Some(id) = id.filter(|id| *id != app.member.status().id) else {
+        let caller = (parameter("caller=") == Some("true")).then(|| CallerStatus::new(app, caller));
+        return Ok(document_for(app, caller.flatten()));
+    };
     match app.member.status_of(id).await {
         Ok(Some(document)) => Ok(document),
         Ok(None) => {
@@ -50,6 +59,10 @@ async fn find_document(app: &App, query: Option<&str>) -> Result<Bytes, Failure>
 
 /// The status of this member. It uses only what the member knows, so it never waits.
 pub(crate) fn document(app: &App) -> Bytes {
+    document_for(app, None)
+}
+
+fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let (status, core) = app.member.status_and_condition();
     let state = app.member.summary();
     let traffic = app.member.traffic();
@@ -113,6 +126,7 @@ pub(crate) fn document(app: &App) -> Bytes {
             .values()
             .map(|member| ListedMember::new(member, is_spare(member), &traffic))
             .collect(),
+        caller,
         detour: None,
         bootstrap: None,
     };
@@ -121,6 +135,30 @@ pub(crate) fn document(app: &App) -> Bytes {
 
 fn hex(id: u64) -> String {
     format!("{id:x}")
+}
+
+impl CallerStatus {
+    /// `None` if only a newer state than that of this member has the caller's password.
+    fn new(app: &App, caller: &Caller) -> Option<Self> {
+        let auth = &app.member.summary().auth;
+        if !auth.enabled {
+            return Some(Self { user: String::new(), directories: vec![String::new()] });
+        }
+        let permit = caller.known_permit(app, auth)?;
+        Some(Self { user: permit.user()?.to_owned(), directories: readable_directories(&permit) })
+    }
+}
+
+fn readable_directories(permit: &Permit) -> Vec<String> {
+    let is_readable = |dir: &&str| permit.allows(Access::Read, format!("{dir}/").as_bytes(), true);
+    if is_readable(&"") {
+        return vec![String::new()];
+    }
+    let ranges = permit.auth.ranges(permit.user(), Access::Read).unwrap_or_default();
+    let paths = ranges.iter().filter(|keys| keys.start.starts_with(b"/") && !keys.range_end().is_empty());
+    let directories = paths.filter_map(|keys| Some(str::from_utf8(&keys.start).ok()?.trim_end_matches('/')));
+    // Each check visits all permissions of the user, so the limit comes first.
+    directories.take(DIRECTORIES_MAX).filter(is_readable).map(str::to_owned).collect()
 }
 
 impl V3Status {

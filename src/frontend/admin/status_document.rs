@@ -71,6 +71,9 @@ pub(crate) struct MemberStatus {
     #[serde(skip_deserializing)]
     pub v3: Option<V3Status>,
     pub members: Vec<ListedMember>,
+    /// Only with `?caller=true`.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<CallerStatus>,
     /// Set by the reader: why another member had to ask this one, although it advertises a URL for other machines.
     #[serde(skip)]
     pub detour: Option<String>,
@@ -94,6 +97,15 @@ pub(crate) struct V3Status {
     pub keys: usize,
     pub flat_keys: usize,
     pub leases: usize,
+}
+
+/// Who has asked for the status.
+#[derive(Debug, Serialize)]
+pub(crate) struct CallerStatus {
+    /// Empty while authentication is off.
+    pub user: String,
+    /// The first directories that the user may read completely. The root is the empty text.
+    pub directories: Vec<String>,
 }
 
 /// Requests for keys, without watches.

@@ -143,7 +143,9 @@ async fn respond_to(
         Ok(Route::Live(check)) => health::live(app, check.as_deref(), request.uri().query()),
         Ok(Route::Ready(check)) => health::ready(app, check.as_deref(), request.uri().query()),
         Ok(Route::OkToStop) => health::ok_to_stop(app),
-        Ok(Route::MemberStatus) => Box::pin(member_status::handle(app, request.uri().query())).await,
+        Ok(Route::MemberStatus) => {
+            Box::pin(member_status::handle(app, request.uri().query(), Caller::of(request, connection))).await
+        }
         Ok(Route::Metrics) => Box::pin(metrics::handle(app)).await,
         Ok(Route::LogLevel) => Box::pin(log_level::handle(app, request)).await,
         Ok(Route::DebugVars) => status::debug_vars(app),

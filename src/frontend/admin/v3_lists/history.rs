@@ -33,6 +33,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now: ClusterTi
         Some(json!({
             "revision": revision.number,
             "age": now.0.saturating_sub(revision.time.0) / 1000,
+            "isExpiry": revision.origin.is_expiry,
             "before": revision.events(&key).next()?.before.map(version),
             "after": revision.events(&key).last()?.after.map(version),
         }))

@@ -24,7 +24,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
         if query.detail { (1, DETAIL_BYTES, DETAIL_BYTES) } else { (PAGE_LEN, KEY_BYTES, VALUE_BYTES) };
     let describe = |(node, skip): (&Node, usize)| {
         let (key, value) = (node.key(), node.value().unwrap_or_default());
-        json!({
+        let mut item = json!({
             "key": encode(key, key_bytes),
             "keySize": key.len(),
             "skip": skip,
@@ -35,11 +35,31 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
             "modRevision": node.mod_revision(),
             "version": node.version(),
             "lease": (node.is_leased()).then(|| lease_id(node.lease())),
-        })
+        });
+        if query.detail {
+            item["modifiedIndex"] = node.modified().into();
+            item["grantedTtl"] = granted_ttl(store, node).into();
+        }
+        item
     };
     let items: Vec<Value> = rest.by_ref().take(len).map(describe).collect();
     let next = rest.next().map(|(node, skip)| json!({"key": BASE64.encode(cut_key(node)), "skip": skip}));
     json!({"items": items, "next": next})
+}
+
+/// The TTL in seconds that a v2 client has last set. A heartbeat repeats it, and any other write of
+/// the TTL changes it. `None` without a TTL, or if the history no longer has that write.
+fn granted_ttl(store: &Store, node: &Node) -> Option<u64> {
+    node.deadline().filter(|_| !node.is_leased())?;
+    if let seconds @ 1.. = node.parts().ttl.seconds() {
+        return Some(seconds.into());
+    }
+    let mut event = store.history().get(node.modified())?;
+    // A put with `ignore_lease` keeps the deadline of an earlier write.
+    while let Some(before) = event.prev_node.as_ref().filter(|old| old.deadline() == event.node.deadline()) {
+        event = store.history().get(before.modified())?;
+    }
+    Some(event.node.deadline()?.0.saturating_sub(event.time.0) / 1000)
 }
 
 /// The parts of the requested range that the user may read, in order.
