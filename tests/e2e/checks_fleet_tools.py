@@ -30,12 +30,16 @@ def expect_names(output, pattern, machines):
 
 
 def look_at_page(ctx, machine, headline):
-    """Opens the page through a tunnel. Returns its rows by name, its problems, and its help."""
+    """Opens the page through a tunnel, and edits a key that expires. Returns its rows by name, its problems, and its help."""
+    expires = ctx.put(machine, "/page/key", "old", ttl=3600).node["ttl"]
     env = {"NODE_PATH": str(v3_directory().parent / "web-node/node_modules")}
-    done = ctx.run("node", LOOK, f"http://127.0.0.1:{open_tunnel(ctx, machine)}/", headline, ROOT, env=env, timeout=2 * PATIENCE)
+    url = f"http://127.0.0.1:{open_tunnel(ctx, machine)}/"
+    done = ctx.run("node", LOOK, url, headline, ROOT, "/page/key", env=env, timeout=2 * PATIENCE)
     expect_equal(done.returncode, 0, f"the exit code of the browser ({done.stderr})")
     shown = json.loads(done.stdout)
     expect_equal(shown["errors"], [], "the errors of the page")
+    edited = ctx.get(machine, "/page/key").node
+    expect(edited["value"] == "edited" and expires - 2 * PATIENCE < edited["ttl"] <= expires, f"the key is {edited}")
     return {row[0]: row[1:] for row in shown["rows"]}, shown["problems"], shown["help"]
 
 
@@ -67,7 +71,7 @@ def expect_own_answers(ctx, machine, answering, frozen=()):
 def commands_and_page(ctx):
     """Three voters, a standby and a forwarder, with users. Later, a voter freezes."""
     use_users()
-    voters = ctx.static_cluster(extra=("-cluster-max-members", 4, "-cluster-vote-delay", NEVER))
+    voters = ctx.static_cluster(extra=("-cluster-max-members", 4, "-cluster-vote-delay", NEVER, "-web-editing"))
     fleet = ctx.fleet
     members, forwarder = [*voters, fleet.join()], fleet.join()
     for machine in (voters[0], forwarder):

@@ -1,5 +1,6 @@
 // Opens pages in headless Chromium.
 
+import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 
@@ -35,6 +36,16 @@ export async function openPage(browser, url, options = {}) {
   });
   page.on("dialog", (dialog) => page.errors.push(`dialog: ${dialog.message()}`));
   await page.goto(url);
+  return page;
+}
+
+/** Opens a page that ends with the test of `context`, and must have had no errors then. */
+export async function openForTest(context, browser, url, options) {
+  const page = await openPage(browser, url, options);
+  context.after(async () => {
+    await page.context().close();
+    assert.deepEqual(page.errors, []);
+  });
   return page;
 }
 

@@ -5,7 +5,7 @@ import { execFileSync } from "node:child_process";
 import { dirname, resolve } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { accessibilityProblems, openPage, startBrowser } from "./browser.js";
-import { Cluster, PROGRAM, until } from "./cluster.js";
+import { Cluster, PROGRAM, keepWriting, until } from "./cluster.js";
 
 let browser, cluster, url, page;
 
@@ -19,11 +19,7 @@ before(async () => {
 afterEach(() => assert.deepEqual(page.errors, []));
 after(() => Promise.all([browser?.close(), cluster?.stop()]));
 
-async function call(path, body = {}) {
-  const response = await fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
-  assert(response.ok, `${path}: ${await response.clone().text()}`);
-  return response.json();
-}
+const call = (path, body) => cluster.call(path, body);
 
 /** Keys and values are strings with one character for each byte. Returns the revision. */
 const put = async (key, value) => (await call("kv/put", { key: btoa(key), value: btoa(value) })).header.revision;
@@ -127,6 +123,30 @@ test("the changes of a deleted prefix are listed, and its command reverts one", 
   const command = await page.getByText(/^quorate undo --endpoints/).textContent();
   execFileSync("/bin/sh", ["-c", command.replace("REVISION", `${revision} --yes`)], { env: { PATH: dirname(resolve(PROGRAM)) } });
   assert.equal((await call("kv/deleterange", range)).deleted, "60");
+});
+
+const keepBusy = () => keepWriting(100, (round) => cluster.keys("PUT", "/counted/busy", { value: round }));
+
+test("the history tells an expiry from a deletion", async (context) => {
+  context.after(keepBusy());
+  await cluster.keys("PUT", "/short", { value: "v", ttl: 1 });
+  await page.goto(`${url}/#/v3/history//short`);
+  await page.getByRole("heading", { name: "Expired at revision" }).waitFor();
+});
+
+test("directories do not count as keys, except for a quota", async (context) => {
+  context.after(keepBusy());
+  const total = () => page.locator("dt:text-is('Keys') + dd");
+  for (let number = 0; number < 5; number++) await cluster.keys("PUT", `/counted/x/${number}/k`, { value: "v" });
+  await page.goto(`${url}/#/v3/prefixes//counted/`);
+  await expectTexts(rows("Largest prefixes").nth(2), ["5"]);
+  execFileSync(PROGRAM, ["limit", "--endpoints", url, "--prefix", "/counted/x/", "--keys", "20"], { stdio: "pipe" });
+  await page.getByRole("table", { name: "Quotas" }).getByRole("row", { name: / 5 10 of 20 with directories and hidden keys .*50 % used/ }).waitFor();
+  execFileSync(PROGRAM, ["limit", "--endpoints", url, "--prefix", "/counted/x/", "--remove"], { stdio: "pipe" });
+
+  await follow("Cluster");
+  await expectTexts(total(), [(await call("kv/range", { key: btoa("\0"), range_end: btoa("\0"), count_only: true })).count]);
+  await follow("v3");
 });
 
 test("the list of prefixes does not reveal hidden names or discovery tokens", async () => {

@@ -143,7 +143,7 @@ test("two people who edit the same key do not lose a change", async () => {
   const [first, second] = await Promise.all([openPage(browser, url), openPage(browser, url)]);
   for (const [page, value] of [[first, "first"], [second, "second"]]) {
     await page.getByRole("button", { name: "Edit" }).click();
-    await page.getByLabel("Value", { exact: true }).fill(value);
+    await page.getByRole("textbox", { name: "Value" }).fill(value);
   }
   await first.getByRole("button", { name: "Save" }).click();
   await first.getByRole("dialog").waitFor({ state: "detached" });

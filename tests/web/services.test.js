@@ -24,11 +24,7 @@ async function startMember(context) {
     await cluster.stop();
     assert.deepEqual(pages.flatMap((page) => page.errors), []);
   });
-  const call = async (path, body) => {
-    const response = await fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
-    assert(response.ok, `${path}: ${await response.clone().text()}`);
-    return response.json();
-  };
+  const call = cluster.call.bind(cluster);
   const set = (key, value, ttl = 600) => cluster.keys("PUT", key, { value, ttl });
   const put = (key, value, lease = 0) => call("kv/put", { key: btoa(key), value: btoa(value), lease });
   const open = async () => {

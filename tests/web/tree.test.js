@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Node, addPage, applyEvent, childOf, compareNames, findPath, rowAt, rowCount, rowOf } from "../../src/frontend/admin/web/page/keys/tree.js";
+import { Node, applyEvent, childOf, compareNames, rowAt, rowCount, rowOf, setPage } from "../../src/frontend/admin/web/page/keys/tree.js";
 
 const file = (key, modifiedIndex = 1) => ({ key, value: "v", modifiedIndex, createdIndex: 1 });
 const dir = (key) => ({ key, dir: true, modifiedIndex: 1, createdIndex: 1 });
@@ -10,8 +10,8 @@ const dir = (key) => ({ key, dir: true, modifiedIndex: 1, createdIndex: 1 });
 /** `/a/` (open, with two keys), `/b` and `/d/`. More keys follow from `/e` on. */
 function tree() {
   const root = new Node("");
-  addPage(root, [dir("/a"), file("/b"), dir("/d")], "/e");
-  addPage(childOf(root, "a"), [file("/a/x"), file("/a/y")], null);
+  setPage(root, { start: "", nodes: [dir("/a"), file("/b"), dir("/d")], next: "e", index: 5 });
+  setPage(childOf(root, "a"), { start: "", nodes: [file("/a/x"), file("/a/y")], next: null, index: 5 });
   root.openDirs.add(childOf(root, "a"));
   return root;
 }
@@ -24,7 +24,7 @@ test("rows are found without a list of all rows", () => {
   const root = tree();
   assert.deepEqual(rows(root), ["/a", "/a/x", "/a/y", "/b", "/d", "more"]);
   for (const [row, key] of rows(root).slice(0, -1).entries()) {
-    assert.equal(rowOf(findPath(root, key).path), row, key);
+    assert.equal(rowOf(root, key), row, key);
   }
 });
 
@@ -43,10 +43,20 @@ test("events change the loaded part only", () => {
 
 test("an event that is older than the page changes nothing", () => {
   const root = tree();
-  addPage(root, [file("/e", 20)], null);
+  setPage(root, { start: "e", nodes: [file("/e", 20)], next: null, index: 20 });
   applyEvent(root, { action: "set", node: { ...file("/e", 15), value: "old" } });
   applyEvent(root, { action: "delete", node: file("/e", 16) });
+  applyEvent(root, { action: "set", node: file("/gone/key", 4) });
   assert.equal(childOf(root, "e").value, "v");
+  assert.equal(childOf(root, "gone"), undefined);
+});
+
+test("a page that is read again replaces only its own part", () => {
+  const root = tree();
+  setPage(root, { start: "", nodes: [dir("/a"), file("/aa")], next: "c", index: 9 });
+  assert.deepEqual(rows(root), ["/a", "/a/x", "/a/y", "/aa", "/d", "more"]);
+  setPage(root, { start: "a", nodes: [file("/a"), file("/f")], next: null, index: 10 });
+  assert.deepEqual(rows(root), ["/a", "/f"]);
 });
 
 test("names are sorted by their UTF-8 bytes", () => {

@@ -6,7 +6,7 @@ import { renameSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { escapeBytes, percentEncode, unescapeBytes } from "../../src/frontend/admin/web/page/v3/bytes.js";
-import { accessibilityProblems, openPage, startBrowser } from "./browser.js";
+import { accessibilityProblems, openForTest, startBrowser } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
 
 let browser;
@@ -22,24 +22,13 @@ async function startMember(context, flags) {
   const cluster = await Cluster.start(1, flags);
   context.after(() => cluster.stop());
   const [{ url }] = cluster.members;
-  const call = async (path, body = {}, headers = {}) => {
-    const response = await fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body), headers });
-    assert(response.ok, `${path}: ${await response.clone().text()}`);
-    return response.json();
-  };
+  const call = cluster.call.bind(cluster);
   const put = (keys, value = "v", lease = 0) =>
     call("kv/txn", { success: keys.map((key) => ({ request_put: { key: btoa(key), value: btoa(value), lease } })) });
   return { cluster, url, call, put };
 }
 
-async function open(context, url) {
-  const page = await openPage(browser, url);
-  context.after(async () => {
-    await page.context().close();
-    assert.deepEqual(page.errors, []);
-  });
-  return page;
-}
+const open = (context, url) => openForTest(context, browser, url);
 
 /** Waits until the first column has exactly these texts. */
 async function expectRows(page, expected) {
@@ -250,10 +239,10 @@ test("the page shows v3 while a founder is missing, and otherwise says why there
   const texts = { notCompiled: "without the cargo feature", migrating: "after the cut-over" };
   for (const [state, text] of Object.entries(texts)) {
     const status = await (await fetch(`${url}/v2/status`)).json();
-    await page.route(`${url}/v2/status`, (route) => route.fulfill({ json: { ...status, v3: { ...status.v3, state } } }));
+    await page.route(`${url}/v2/status?caller=true`, (route) => route.fulfill({ json: { ...status, v3: { ...status.v3, state } } }));
     await page.getByText(text).waitFor();
   }
-  // The policy of the page is older than the address of the late member. The page notices it by this violation.
+  // The policy of the page is older than the address of the late member. The page then asks through its own member.
   await until(() => page.errors.some((error) => error.includes("Refused to connect")));
   page.errors = page.errors.filter((error) => !error.includes(`${late.url}/v2/status`));
 });

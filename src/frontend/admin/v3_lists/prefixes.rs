@@ -5,6 +5,7 @@ use super::query::{KEY_BYTES, PAGE_LEN, Query};
 use crate::auth::{Access, KeyRange};
 use crate::frontend::shared::access::Permit;
 use crate::member::View;
+use crate::store::v3;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -20,11 +21,17 @@ pub(super) fn page(view: &View, permit: &Permit, query: &Query) -> Value {
     };
     let describe = |prefix: &Bytes| {
         let used = view.store.usage(prefix);
+        let keys = v3::Range {
+            keys: v3::KeyRange::prefix(prefix.clone()),
+            count_only: true,
+            ..v3::Range::default()
+        };
         json!({
             "prefix": encode(prefix, KEY_BYTES),
             "prefixSize": prefix.len(),
             "bytes": used.bytes,
-            "keys": used.keys,
+            "keys": view.store.range(&keys).map_or(0, |found| found.count),
+            "quotaKeys": used.keys,
             "quota": quotas.get(prefix).map(|quota| json!({"bytes": quota.bytes, "keys": quota.keys})),
         })
     };

@@ -1,6 +1,7 @@
 // Users and their rights: the login, and what the page shows to a user who may not read everything.
 
-import { html, useState, useStore } from "./lib/ui.js";
+import { printable } from "./lib/format.js";
+import { html, useState } from "./lib/ui.js";
 
 /** Asks for a user name and a password. They are kept in memory until the page is closed. */
 export function Login({ client }) {
@@ -11,7 +12,7 @@ export function Login({ client }) {
     const form = new FormData(event.target);
     setRunning(true);
     try {
-      await client.login(form.get("user"), form.get("password"));
+      await client.logIn({ name: form.get("user"), password: form.get("password") });
     } catch (failure) {
       setError(failure.isRefusal ? "The cluster does not accept this name and password." : failure.message);
       setRunning(false);
@@ -27,25 +28,20 @@ export function Login({ client }) {
   </form>`;
 }
 
-/**
- * Shows why a view cannot read the keys. A user who may not read all keys can choose a directory, to
- * which all views are then limited.
- */
+/** Shows why a view cannot read the keys. A user who may not read all keys chooses the directory of all views here. */
 export function Scope({ client, error }) {
-  const { directory } = useStore(client);
+  const { directory, caller: { user, directories } } = client;
   const open = (event) => {
     event.preventDefault();
-    client.setDirectory(`/${new FormData(event.target).get("directory").replace(/^\/+/, "")}`);
+    client.setDirectory(new FormData(event.target).get("directory"));
   };
-  if (error?.isRefusal) {
-    return html`<form class="message warning scope" onSubmit=${open}>
-      <span role="alert"><strong>${error.message}.</strong> Open a directory that this user may read:</span>
-      <input name="directory" required placeholder="/services/web" aria-label="Directory" spellcheck=${false} />
-      <button type="submit">Open</button>
-    </form>`;
-  }
   return html`
-    ${error && html`<p class="message bad" role="alert">${error.message}</p>`}
-    ${directory && html`<p class="note">Only keys in <code>${directory}</code>.
-      <button type="button" class="quiet" onClick=${() => client.setDirectory("")}>Show all</button></p>`}`;
+    ${!directories.includes("") && html`<form class="scope" onSubmit=${open}>
+      <label>Directory <input name="directory" required defaultValue=${directory || "/"} spellcheck=${false} /></label>
+      <button type="submit">Open</button>
+      <span class="note">${user} may read ${directories.length === 0 && "no whole directory"}</span>
+      ${directories.map((path) => html`<button type="button" class="quiet" aria-pressed=${path === directory}
+        onClick=${() => client.setDirectory(path)}>${printable(path)}/</button>`)}
+    </form>`}
+    ${error && html`<p class="message bad" role="alert">${error.message}</p>`}`;
 }

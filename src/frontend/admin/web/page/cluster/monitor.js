@@ -21,12 +21,17 @@ const TIMEOUT = 4000;
 /** Time that a member has to apply an entry before it counts as behind, in milliseconds. */
 const GRACE = 500;
 
+/** A member that fails only these health checks is up to date. */
+const HARMLESS = ["probation", "writes"];
+
 /** A member of the cluster, as far as this page knows it. */
 class Member {
   constructor(id, url) {
     this.id = id;
-    /** Where the page reaches it; `undefined` if the member has announced no address for other machines. */
+    /** `undefined` if the member has announced no address for other machines. */
     this.url = url;
+    /** The URL at which this browser has reached it. */
+    this.reachedAt = url;
     /** The entry in the list of members. */
     this.listed = {};
     /** The last response to `/v2/status`, and when it arrived. */
@@ -34,14 +39,16 @@ class Member {
     this.respondedAt = 0;
     /** Since when requests fail; `null` if the last one succeeded. */
     this.failingSince = null;
-    /** Whether the Content-Security-Policy of the page does not allow requests to it. */
-    this.isNew = false;
     /** Number of log entries that it has not applied, although they were committed a while ago. */
     this.lag = 0;
   }
 
   get name() {
     return this.listed.name || this.status?.name || this.listed.peerURLs?.[0] || this.id;
+  }
+
+  get isDirect() {
+    return this.url !== undefined && this.url === this.reachedAt;
   }
 
   get responds() {
@@ -77,7 +84,18 @@ export class Monitor extends Store {
     return this.members.find((member) => member.url === this.origin);
   }
 
-  /** Whether that member serves the keys through v2. */
+  /** The member from which the views read. */
+  get serving() {
+    return this.members.find((member) => member.url === this.client.urls[0] && member.status) ?? this.own;
+  }
+
+  /** Whether that member may lack changes that the cluster has made. */
+  get isBehind() {
+    const { responds, status } = this.serving;
+    return !responds || Object.keys(status.problems ?? {}).some((check) => !HARMLESS.includes(check));
+  }
+
+  /** Whether the own member serves the keys through v2. */
   get hasV2() {
     return this.own?.status.v2Enabled !== false;
   }
@@ -92,41 +110,44 @@ export class Monitor extends Store {
   }
 
   async start() {
-    document.addEventListener("securitypolicyviolation", (event) => this.#onViolation(event));
     while (this.members.length === 0) {
       try {
-        const status = await this.#read(this.origin);
+        const status = await this.client.readStatus(this.origin, TIMEOUT);
         const own = new Member(status.id, this.origin);
         this.#add(own);
         this.#onResponse(own, status);
       } catch (error) {
         this.error = error.isRefusal ? null : error;
-        if (error.isRefusal) this.client.requireLogin();
         this.changed();
-        while (this.client.needsLogin) await pause(INTERVAL_IN_TROUBLE);
-        await pause(INTERVAL_IN_TROUBLE);
+        await pause(error.isRefusal ? INTERVAL : INTERVAL_IN_TROUBLE);
       }
     }
     setInterval(() => this.#sample(), 1000);
   }
 
-  /** The policy allows requests to the members that the cluster had when the page was loaded. */
-  #onViolation({ blockedURI }) {
-    const blocked = this.members.find((member) => member.url && blockedURI.startsWith(member.url));
-    if (blocked) blocked.isNew = true;
+  /**
+   * The own member asks those that this browser cannot reach: they serve only their own machine, the page
+   * has come through a tunnel, or they are newer than the page's Content-Security-Policy.
+   */
+  #readMember(member, isLinked) {
+    if (member.isDirect || !isLinked) return this.#readDirectly(member);
+    if (member.responds || !member.url) return this.#readThroughOwn(member);
+    return Promise.any([this.#readDirectly(member), this.#readThroughOwn(member)]).catch(({ errors }) => Promise.reject(errors[1]));
   }
 
-  async #read(url, query = "") {
-    const response = await this.client.send(url, `/v2/status${query}`, { timeout: TIMEOUT });
-    return response.json();
+  async #readDirectly(member) {
+    const { id, url } = member;
+    const status = await this.client.readStatus(url, TIMEOUT);
+    // A URL may lead to another machine. A member that still starts lists nobody.
+    if (url !== this.origin && status.id !== id && status.members.length > 0) throw new Error("another member has answered");
+    member.reachedAt = url;
+    return status;
   }
 
-  /** The own member asks one that serves only its own machine. */
-  async #readMember({ id, url }) {
-    const status = await (url ? this.#read(url) : this.#read(this.origin, `?member=${id}`));
-    // An older release ignores the query, and a URL may lead to another machine. A member that still starts lists nobody.
-    const isOther = url !== this.origin && status.id !== id && (!url || status.members.length > 0);
-    if (isOther) throw new Error("another member has answered");
+  async #readThroughOwn({ id }) {
+    const status = await (await this.client.send(this.origin, `/v2/status?member=${id}`, { timeout: TIMEOUT })).json();
+    // An older release ignores the query.
+    if (status.id !== id) throw new Error("another member has answered");
     return status;
   }
 
@@ -139,7 +160,7 @@ export class Monitor extends Store {
   async #follow(member) {
     while (this.members.includes(member)) {
       await pause(this.#interval());
-      if (!(member.url || isPrivate(member.listed)) || member.isNew || this.client.needsLogin) continue;
+      if (!member.url && !isPrivate(member.listed)) continue;
       // A browser opens only six connections to the own member, and each question to a dead machine would occupy one.
       const links = linksTo(member, this.members);
       if (!member.url && !links.includes(true)) {
@@ -148,12 +169,11 @@ export class Monitor extends Store {
       }
       const late = setTimeout(() => this.#onFailure(member), PATIENCE);
       try {
-        this.#onResponse(member, await this.#readMember(member));
+        this.#onResponse(member, await this.#readMember(member, links.includes(true)));
         this.#sortUrls();
         this.changed();
       } catch (error) {
-        if (error.isRefusal) this.client.requireLogin();
-        else this.#onFailure(member);
+        if (!(error.isRefusal && this.client.needsLogin)) this.#onFailure(member);
       }
       clearTimeout(late);
     }
@@ -216,11 +236,11 @@ export class Monitor extends Store {
   /** Lets the client ask the members first that respond and know a leader. */
   #sortUrls() {
     const order = (member) => {
-      if (!member.responds) return 3;
-      if (!member.status.healthy) return 2;
+      if (!member.responds) return 4;
+      if (!member.status.healthy) return member.status.leader ? 2 : 3;
       return member.url === this.origin ? 0 : 1;
     };
-    const members = this.members.filter((member) => member.url).sort((a, b) => order(a) - order(b));
+    const members = this.members.filter((member) => member.isDirect).sort((a, b) => order(a) - order(b));
     this.client.urls = members.map((member) => member.url);
   }
 

@@ -90,7 +90,6 @@ export function isSplit(members) {
 export function conditionOf(member, members) {
   if (isGone(member, members)) return { level: "warning", text: "down" };
   if (isAwaited(member)) return { level: "warning", text: "not started yet" };
-  if (member.isNew) return { level: "warning", text: "new" };
   if (!member.responds) {
     if (!member.failingSince) return { level: "warning", text: "connecting" };
     return isBlocked(member, members)
@@ -205,8 +204,6 @@ function* memberProblems(member, members, now) {
       text: `${name} was added to the cluster, but has not started yet.`,
       remedy: "Start it with the flags that “Add a machine” in Help shows.",
     };
-  } else if (member.isNew) {
-    yield { level: "warning", text: `${name} has joined the cluster.`, remedy: "Reload this page to see its state." };
   } else if (!member.responds) {
     if (member.failingSince) yield unreachable(member, members, now);
   } else if (status.alarms.length > 0) {

@@ -97,7 +97,7 @@ function Numbers({ members }) {
     .sort((a, b) => b.applied - a.applied)[0];
   if (!newest) return null;
   const items = [
-    ["Keys", count(newest.keys + (newest.v3?.flatKeys ?? 0))],
+    ["Keys", count(newest.v3?.keys ?? newest.keys)],
     ["with a TTL", count(newest.keysWithTtl)],
     ["Size", bytes(newest.bytes)],
     ["Index", count(newest.index)],

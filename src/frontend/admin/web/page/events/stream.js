@@ -2,6 +2,7 @@
 // It runs while a view needs it and the page is visible.
 
 import { directoryPath } from "../lib/client.js";
+import { sleep } from "../lib/repeat.js";
 import { Store } from "../lib/ui.js";
 
 /** Time between two deliveries to the views, in milliseconds. */
@@ -10,19 +11,23 @@ const BATCH_INTERVAL = 150;
 const PAST_EVENTS = 300;
 /** Number of events that the page remembers. */
 const KEPT = 1000;
+/** Number of events that the page shows. It also remembers as many that match the filter. */
+export const SHOWN = 200;
 /** Characters of a value that it remembers. */
 const PREVIEW = 200;
 
 export class EventStream extends Store {
   /** The last events, the newest first. `time` is `null` if an event is from the history. */
   recent = [];
+  /** The filter of the view. */
+  matches = () => true;
   /** Why the last watch failed. */
   error = null;
   /** `{onEvents(events), onGap()}`. `onGap` means that events were missed. */
   #listeners = new Set();
   #isRunning = false;
   /** The directory that is watched. */
-  #directory = "";
+  #directory;
   /** The `waitIndex` of the next watch; 0 before the first. */
   #nextIndex = 0;
 
@@ -30,6 +35,7 @@ export class EventStream extends Store {
     super();
     this.client = client;
     this.monitor = monitor;
+    this.#directory = client.directory;
   }
 
   /** Delivers events until the returned function is called. */
@@ -42,21 +48,10 @@ export class EventStream extends Store {
   async #run() {
     this.#isRunning = true;
     while (this.#listeners.size > 0) {
-      if (this.client.directory !== this.#directory) this.#restart();
-      if (!document.hidden && this.monitor.leader && !this.error?.isRefusal) {
-        await this.#watch().catch((error) => this.#onError(error));
-      }
-      await new Promise((resolve) => setTimeout(resolve, 500));
+      if (!document.hidden && this.monitor.leader) await this.#watch().catch((error) => this.#onError(error));
+      await sleep(500);
     }
     this.#isRunning = false;
-  }
-
-  #restart() {
-    this.#directory = this.client.directory;
-    this.#nextIndex = 0;
-    this.recent = [];
-    this.error = null;
-    this.changed();
   }
 
   async #watch() {
@@ -64,14 +59,14 @@ export class EventStream extends Store {
     const [url] = this.client.urls;
     const unsubscribe = this.monitor.subscribe(() => {
       const member = this.monitor.members.find((member) => member.url === url);
-      const isUseful = this.#listeners.size > 0 && this.client.directory === this.#directory;
-      if (document.hidden || !isUseful || !member?.responds) stop.abort();
+      if (document.hidden || this.#listeners.size === 0 || !member?.responds) stop.abort();
     });
     try {
       this.#nextIndex ||= Math.max(1, this.monitor.index + 1 - PAST_EVENTS);
       const path = `${directoryPath(this.#directory)}?wait=true&recursive=true&stream=true&waitIndex=${this.#nextIndex}`;
       const response = await this.client.send(url, path, { signal: stop.signal, timeout: null });
       this.error = null;
+      this.changed();
       const index = Number(response.headers.get("X-Etcd-Index"));
       if (index + 1 < this.#nextIndex) {
         // The member lags, or the cluster has gone back and would never send the next event.
@@ -134,11 +129,12 @@ export class EventStream extends Store {
 
   #remember(events, pastIndex) {
     const now = new Date();
-    const added = events.slice(-KEPT).reverse().map(({ action, node }) => ({
+    const added = events.toReversed().map(({ action, node }) => ({
       action, key: node.key, value: preview(node.value ?? ""), index: node.modifiedIndex,
       time: node.modifiedIndex > pastIndex ? now : null,
     }));
-    this.recent = added.concat(this.recent).slice(0, KEPT);
+    let matching = 0;
+    this.recent = added.concat(this.recent).filter((event, at) => (this.matches(event) && matching++ < SHOWN) || at < KEPT);
     this.changed();
   }
 

@@ -4,9 +4,7 @@ import { count, printable, timeOfDay } from "../lib/format.js";
 import { html, useEffect, useState, useStore } from "../lib/ui.js";
 import { Commands } from "../help/commands.js";
 import { Scope } from "../login.js";
-
-/** Number of events that the page shows. */
-const SHOWN = 200;
+import { SHOWN } from "./stream.js";
 
 const ACTIONS = ["set", "create", "update", "compareAndSwap", "delete", "compareAndDelete", "expire"];
 
@@ -18,6 +16,7 @@ export function EventsView({ events, client, filter, navigate }) {
   useEffect(() => events.listen({ onEvents() {}, onGap() {} }), [events]);
 
   const matches = (event) => event.key.includes(filter) && (action === "" || event.action === action);
+  events.matches = matches;
   const shown = (paused ?? recent).filter(matches).slice(0, SHOWN);
   const waiting = paused ? recent.filter((event) => event.index > (paused[0]?.index ?? 0) && matches(event)).length : 0;
   const isFiltered = filter !== "" || action !== "";

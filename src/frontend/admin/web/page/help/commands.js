@@ -36,15 +36,15 @@ export function CommandList({ items, client }) {
   </dl>`;
 }
 
-function environment({ urls, user }) {
+function environment({ urls, login }) {
   const variables = [`ETCDCTL_ENDPOINTS=${quote(urls.join(","))}`];
-  if (user) variables.push(`ETCDCTL_USERNAME=${quote(user)}`);
+  if (login) variables.push(`ETCDCTL_USERNAME=${quote(login.name)}`);
   return `export ${variables.join(" ")}`;
 }
 
-function curl({ urls, user }, [path, ...options]) {
-  const login = user ? ["-u", user] : [];
-  return ["curl", ...login, ...options, urls[0] + path].map(quote).join(" ");
+function curl({ urls, login }, [path, ...options]) {
+  const user = login ? ["-u", login.name] : [];
+  return ["curl", ...user, ...options, urls[0] + path].map(quote).join(" ");
 }
 
 function Command({ text }) {

@@ -44,8 +44,8 @@ function ByHand({ members, client, usesTls, secret }) {
 }
 
 /** For a member without the v2 API. */
-function v3Commands({ urls, user }) {
-  const etcdctl = ["quorate ctl --endpoints", quote(urls.join(",")), ...(user ? ["--user", quote(user)] : [])].join(" ");
+function v3Commands({ urls, login }) {
+  const etcdctl = ["quorate ctl --endpoints", quote(urls.join(",")), ...(login ? ["--user", quote(login.name)] : [])].join(" ");
   return [
     { what: "Set a key", shell: `${etcdctl} put /hello world` },
     { what: "Read it", shell: `${etcdctl} get /hello` },

@@ -1,21 +1,24 @@
 // One key: its value, its indexes, and what can be done with it.
 
 import { count, printable } from "../lib/format.js";
-import { keyPath } from "../lib/client.js";
-import { html, useEffect, useState } from "../lib/ui.js";
+import { KEY_NOT_FOUND, keyPath } from "../lib/client.js";
+import { html, useState } from "../lib/ui.js";
 import { Commands, quote } from "../help/commands.js";
 import { encode } from "../v3/bytes.js";
 import { linkTo } from "../v3/parts.js";
-import { KEY_NOT_FOUND } from "./browser.js";
-import { DeleteDialog, EditDialog } from "./editor.js";
+import { CreateDialog, DeleteDialog, EditDialog } from "./editor.js";
 import { TimeToLive } from "./list.js";
 import { Value, kindOf } from "./value.js";
 
-export function Detail({ browser, selected, isEditable, hasHistory, onClose }) {
+export function Detail({ browser, monitor, selected, onClose }) {
   const { key, node, error } = selected;
   const [dialog, setDialog] = useState(null);
-  useEffect(() => setDialog(null), [key]);
-  const close = () => setDialog(null);
+  const close = () => {
+    setDialog(null);
+    browser.refresh();
+  };
+  const { isEditable } = monitor;
+  const hasHistory = monitor.own.status.v3?.state === "on";
   const isDir = node?.isDir;
   return html`<article class="detail" aria-labelledby="detail-title">
     <header>
@@ -24,7 +27,7 @@ export function Detail({ browser, selected, isEditable, hasHistory, onClose }) {
     </header>
     ${error && html`<p class="message warning" role="status">${error.message}</p>`}
     ${node && html`<${Fields} node=${node} />`}
-    ${node && !isDir && html`<${Value} key=${key} client=${browser.client} node=${node} />`}
+    ${node && !isDir && html`<${Value} client=${browser.client} node=${node} />`}
     ${hasHistory && !isDir && html`<p><a href=${linkTo("history", encode(key))}>History of this key</a></p>`}
     ${isEditable && html`<div class="actions">
       ${node && !isDir && html`<button type="button" disabled=${kindOf(node.value) === "binary"}
@@ -33,9 +36,9 @@ export function Detail({ browser, selected, isEditable, hasHistory, onClose }) {
       ${!node && error?.code === KEY_NOT_FOUND && html`<button type="button" onClick=${() => setDialog("create")}>Create it</button>`}
       ${node && html`<button type="button" class="danger" onClick=${() => setDialog("delete")}>Delete</button>`}
     </div>`}
-    ${dialog === "edit" && html`<${EditDialog} browser=${browser} node=${node} onClose=${close} />`}
-    ${dialog === "create" && html`<${EditDialog} browser=${browser} path=${key} onClose=${close} />`}
-    ${dialog === "delete" && html`<${DeleteDialog} browser=${browser} node=${node} onClose=${close} />`}
+    ${dialog === "edit" && html`<${EditDialog} monitor=${monitor} name=${key} node=${node} onClose=${close} />`}
+    ${dialog === "create" && html`<${CreateDialog} monitor=${monitor} path=${key} onClose=${close} />`}
+    ${dialog === "delete" && html`<${DeleteDialog} monitor=${monitor} node=${node} onClose=${close} />`}
     <${Commands} items=${commandsFor(key, isDir, isEditable)} client=${browser.client} />
   </article>`;
 }

@@ -1,104 +1,121 @@
-// Dialogs that change keys. Each change is a compare-and-swap: it fails if somebody else has changed
-// the key since the dialog was opened.
+// Dialogs that change keys. `save.js` makes the changes.
 
-import { RequestError, directoryPath, keyPath } from "../lib/client.js";
+import { cleanKey } from "../lib/client.js";
 import { printable } from "../lib/format.js";
-import { html, useEffect, useRef, useState } from "../lib/ui.js";
+import { html, useEffect, useMemo, useRef, useState } from "../lib/ui.js";
+import { withLineEnds } from "./line_ends.js";
+import { Conflict, Editor } from "./save.js";
+import { kindOf } from "./value.js";
 
-/** Error codes of the keys API. */
-const COMPARE_FAILED = 101;
-const NODE_EXISTS = 105;
+/** An error code of the keys API. */
 const DIRECTORY_NOT_EMPTY = 108;
 
-const EXPLANATIONS = {
-  [COMPARE_FAILED]: "Somebody else has changed this key in the meantime. Nothing was saved. Copy your text, and open the key again.",
-  [NODE_EXISTS]: "This key exists already. Nothing was saved.",
-  [DIRECTORY_NOT_EMPTY]: "The directory is not empty. Delete its keys first.",
-};
-
-/** Changes `node`, or creates a key below `path`. */
-export function EditDialog({ browser, node, path, onClose }) {
-  const [opened] = useState(node);
-  const [key, setKey] = useState(opened?.key ?? path);
-  const [value, setValue] = useState(opened?.value ?? "");
-  const [ttl, setTtl] = useState(() => remainingSeconds(opened));
-  const save = () => {
-    // The text area removes the carriage returns of a value.
-    const text = opened?.value.includes("\r\n") ? value.replace(/\r?\n/g, "\r\n") : value;
-    return browser.change("PUT", keyPath(key), { value: text, ttl, ...conditionFor(opened) });
+/** `path` is the beginning of the key. */
+export function CreateDialog({ monitor, path, onClose }) {
+  const create = (form, progress) => {
+    // The field drops the line ends of a key.
+    const key = cleanKey(form.key.value === path.replace(/[\r\n]/g, "") ? path : form.key.value);
+    if (key === "") throw new Error("Type the name of the key, such as /app/config.");
+    return new Editor(monitor, key).create(form.value.value, ttlOf(form), progress);
   };
-  const isChanged = opened && node && node.value !== opened.value;
-  return html`<${Dialog} title=${opened ? `Edit ${opened.key}` : "New key"} action="Save" run=${save} onClose=${onClose}>
-    ${isChanged && html`<p class="message warning" role="status">Somebody else has just changed this key. Saving will fail.</p>`}
-    ${!opened && html`<label>Key <input required value=${key} onInput=${(event) => setKey(event.target.value)} /></label>`}
-    <label>Value <textarea rows="12" spellcheck=${false} value=${value} onInput=${(event) => setValue(event.target.value)}></textarea></label>
-    <label>Time to live, in seconds <small>(empty: does not expire)</small>
-      <input type="number" min="1" value=${ttl} onInput=${(event) => setTtl(event.target.value)} /></label>
+  return html`<${Dialog} title="New key" action="Save" run=${create} onClose=${onClose}>
+    <label>Key <input name="key" required defaultValue=${path} autocomplete="off" spellcheck=${false} /></label>
+    <${Fields} />
   <//>`;
 }
 
-export function DeleteDialog({ browser, node, onClose }) {
-  const [opened] = useState(node);
-  const remove = async () => {
-    if (opened.isDir) return browser.change("DELETE", `${directoryPath(opened.key)}?dir=true`);
-    const { json } = await browser.client.get(keyPath(opened.key));
-    if (json.node.value !== opened.value) throw new RequestError("", 412, { errorCode: COMPARE_FAILED });
-    return browser.change("DELETE", `${keyPath(opened.key)}?prevIndex=${json.node.modifiedIndex}`);
+/** Reads the key with a quorum first. `node` is what the page shows of it, which follows other clients. */
+export function EditDialog({ monitor, name, node, onClose }) {
+  const editor = useMemo(() => new Editor(monitor, name), []);
+  const [{ opened, error }, setRead] = useState({});
+  useEffect(() => {
+    editor.read().then(checkEditable).then((opened) => setRead({ opened }), (error) => setRead({ error }));
+  }, []);
+  const save = async (form, progress) => {
+    const value = withLineEnds(opened.node.value, form.value.value);
+    const ttl = !form.ttl || form.ttl.value === form.ttl.defaultValue ? null : ttlOf(form);
+    if (value !== opened.node.value || ttl !== null) await editor.update(opened, value, ttl, progress);
   };
-  return html`<${Dialog} title="Delete ${opened.key}?" action="Delete" run=${remove} onClose=${onClose}>
-    <p>${opened.isDir ? "Only an empty directory is deleted." : "Everybody who watches this key will notice."}</p>
+  const isChanged = opened && node?.modifiedIndex > opened.node.modifiedIndex && node.value !== opened.node.value;
+  return html`<${Dialog} title="Edit ${name}" action="Save" run=${opened && save} onClose=${onClose}
+      warning=${isChanged && "Somebody else has just changed this key. Saving will fail."}>
+    ${error && html`<p class="message bad" role="alert">${error.message}</p>`}
+    ${!opened && !error && html`<p class="note">Loading…</p>`}
+    ${opened && html`<${Fields} node=${opened.node} lease=${opened.pair?.lease} />`}
   <//>`;
 }
 
-/** A dialog that closes when `run` has succeeded. */
-function Dialog({ title, action, run, onClose, children }) {
+function checkEditable(stored) {
+  if (!stored.node || stored.node.dir) throw new Error("This key no longer exists.");
+  if (kindOf(stored.node.value) === "binary") throw new Error("Binary values cannot be edited as text.");
+  return stored;
+}
+
+function Fields({ node, lease }) {
+  const text = useRef();
+  useEffect(() => {
+    if (node) text.current.focus();
+  }, []);
+  const expires = node?.ttl !== undefined;
+  return html`
+    <label>Value <textarea name="value" rows="12" spellcheck=${false} defaultValue=${node?.value} ref=${text}></textarea></label>
+    ${lease ? html`<p class="note">The key stays on its lease <code>${lease}</code>, and expires with it.</p>`
+    : html`<label>Time to live, in seconds <small>(${expires && "unchanged: the key keeps its own; "}empty: does not expire)</small>
+      <input name="ttl" type="number" min="1" defaultValue=${expires ? Math.max(1, node.ttl) : ""} /></label>`}`;
+}
+
+/** The field also accepts numbers such as 1e3. */
+function ttlOf({ ttl }) {
+  return ttl.value && String(ttl.valueAsNumber);
+}
+
+export function DeleteDialog({ monitor, node, onClose }) {
+  const [shown] = useState(node);
+  const remove = (_, progress) => new Editor(monitor, shown.key, shown.isDir).delete(shown, progress);
+  return html`<${Dialog} title="Delete ${shown.key}?" action="Delete" run=${remove} onClose=${onClose}>
+    <p>${shown.isDir ? "Only an empty directory is deleted." : "Everybody who watches this key will notice."}</p>
+  <//>`;
+}
+
+/** A dialog that closes when `run` has succeeded. `run` gets the fields of the form by their names. */
+function Dialog({ title, action, run, warning, onClose, children }) {
   const element = useRef();
-  const [error, setError] = useState(null);
-  const [isRunning, setRunning] = useState(false);
+  const closed = useMemo(() => new AbortController(), []);
+  const [{ isRunning, isInDoubt, error }, setState] = useState({});
   useEffect(() => {
     const dialog = element.current;
     dialog.showModal();
-    return () => dialog.close(); // returns the focus to the button that opened the dialog
+    return () => {
+      closed.abort();
+      dialog.close(); // returns the focus to the button that opened the dialog
+    };
   }, []);
   const submit = async (event) => {
     event.preventDefault();
-    setRunning(true);
+    setState({ isRunning: true });
     try {
-      await run();
-      onClose();
-    } catch (failure) {
-      setError(failure);
-      setRunning(false);
+      await run(event.target.elements, { signal: closed.signal, onDoubt: () => setState({ isRunning: true, isInDoubt: true }) });
+      if (!closed.signal.aborted) onClose();
+    } catch (error) {
+      setState(({ isInDoubt }) => ({ error, isInDoubt: isInDoubt && !(error instanceof Conflict) }));
     }
   };
   return html`<dialog ref=${element} onClose=${onClose} aria-labelledby="dialog-title">
     <form onSubmit=${submit}>
       <h2 id="dialog-title">${printable(title)}</h2>
-      ${children}
+      ${warning && !isRunning && !error && html`<p class="message warning" role="status">${warning}</p>`}
+      <fieldset disabled=${isRunning}>${children}</fieldset>
       ${error && html`<p class="message bad" role="alert">${explain(error)}</p>`}
+      ${isInDoubt && html`<p class="message warning" role="status">The cluster has not confirmed the change, but may have made it.
+        ${" "}${isRunning ? "The page keeps trying to find out." : "Close this dialog, and look at the key."}</p>`}
       <div class="actions">
-        <button type="submit" class="primary" disabled=${isRunning}>${action}</button>
-        <button type="button" onClick=${onClose}>Cancel</button>
+        <button type="submit" class="primary" disabled=${isRunning || !run}>${action}</button>
+        <button type="button" onClick=${onClose}>${isRunning ? "Close" : "Cancel"}</button>
       </div>
     </form>
   </dialog>`;
 }
 
 function explain(error) {
-  if (error.status === 0) return `${error.message}. The change may have been saved. Close this dialog, and look at the key.`;
-  return EXPLANATIONS[error.code] ?? error.message;
-}
-
-/**
- * The condition under which a value is replaced. It compares values, because a service that refreshes
- * the TTL of a key changes its index. An empty value cannot be compared.
- */
-function conditionFor(opened) {
-  if (!opened) return { prevExist: "false" };
-  return opened.value === "" ? { prevIndex: opened.modifiedIndex } : { prevValue: opened.value };
-}
-
-/** The time to live of a key when its dialog opens, so that saving does not make it permanent. */
-function remainingSeconds(node) {
-  return node?.expiresAt ? Math.max(1, Math.round((node.expiresAt - Date.now()) / 1000)) : "";
+  return error.code === DIRECTORY_NOT_EMPTY ? "The directory is not empty. Delete its keys first." : error.message;
 }

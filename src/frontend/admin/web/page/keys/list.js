@@ -2,15 +2,13 @@
 
 import { duration, printable } from "../lib/format.js";
 import { html, useEffect, useLayoutEffect, useNow, useRef, useState, useStore } from "../lib/ui.js";
-import { findPath, rowAt, rowCount, rowOf } from "./tree.js";
+import { rowAt, rowCount, rowOf } from "./tree.js";
 import { kindOf } from "./value.js";
 
 /** Height of a row in pixels. `views.css` uses the same. */
 const ROW = 28;
 /** Browsers limit the height of an element. A longer list scrolls faster than the mouse wheel. */
 const HEIGHT_MAX = 10_000_000;
-/** How often the times to live are read, in milliseconds. */
-const REFRESH_INTERVAL = 5000;
 /** Characters of a value that a row shows. */
 const PREVIEW = 120;
 
@@ -48,24 +46,37 @@ export function KeyList({ browser, selected, onSelect }) {
     scrollTo(to);
   };
 
-  // Shows the selected key, for example after a search.
-  useEffect(() => {
-    const { path, isComplete } = findPath(browser.root, selected ?? "");
-    const isVisible = path.slice(1, -1).every((dir, at) => path[at].openDirs.has(dir));
-    if (isComplete && path.length > 1 && isVisible) move(rowOf(path));
-  }, [selected, browser.selected?.node]);
+  // The visible rows stay in place while other clients add and remove keys above them.
+  const anchor = useRef({ key: "", row: -1 });
+  useLayoutEffect(() => {
+    const row = rowOf(browser.root, anchor.current.key);
+    const shift = row < 0 ? 0 : row - anchor.current.row;
+    if (shift === 0) {
+      const at = Math.max(0, visible.findIndex(({ node }) => node?.key === selected));
+      anchor.current = { key: (first > 0 && visible[at]?.node?.key) || "", row: first + at };
+      return;
+    }
+    anchor.current.row = row;
+    box.current.scrollTop += (shift * ROW) / scale;
+    setCursor(Math.max(0, cursor + shift));
+    measure();
+  });
 
+  // Shows the selected key, for example after a search.
+  useLayoutEffect(() => {
+    const row = rowOf(browser.root, browser.revealed?.key ?? "");
+    if (row < 0) return;
+    setCursor(row);
+    const top = row * ROW - box.current.scrollTop * scale;
+    if (top < 0 || top > view.height - ROW) box.current.scrollTop = (row * ROW - view.height / 2) / scale;
+    measure();
+  }, [browser.revealed]);
+
+  browser.visibleRows = visible;
   const missing = visible.find((row) => row.node === null);
   useEffect(() => {
     if (missing && !browser.error) browser.load(missing.dir);
   }, [missing?.dir, missing?.dir.next]);
-
-  const shownRows = useRef();
-  shownRows.current = visible;
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || browser.refreshTimes(shownRows.current), REFRESH_INTERVAL);
-    return () => clearInterval(timer);
-  }, [browser]);
 
   const activate = ({ node }) => {
     if (!node) return;
@@ -98,7 +109,7 @@ export function KeyList({ browser, selected, onSelect }) {
       ArrowRight: () => (node?.isDir && !browser.isOpen(node) ? browser.open(node) : move(cursor + 1)),
       ArrowLeft: () => {
         if (node?.isDir && browser.isOpen(node)) browser.close(node);
-        else if (dir !== browser.root) move(rowOf(findPath(browser.root, dir.key).path));
+        else if (dir !== browser.root) move(rowOf(browser.root, dir.key));
       },
       Enter: () => activate(row),
       " ": () => activate(row),
@@ -114,17 +125,17 @@ export function KeyList({ browser, selected, onSelect }) {
       <div class="tree-rows" style=${{ transform: `translateY(${offset}px)` }}>
         ${visible.map((row, at) => html`<${Row} key=${row.node?.key ?? `more ${row.dir.key}`} row=${row}
           id=${`row-${first + at}`} isOpen=${row.node?.isDir && browser.isOpen(row.node)}
-          isCurrent=${first + at === cursor} isSelected=${row.node?.key === selected}
+          hasFailed=${browser.error !== null} isCurrent=${first + at === cursor} isSelected=${row.node?.key === selected}
           onClick=${() => { setCursor(first + at); activate(row); }} />`)}
       </div>
     </div>
   </div>`;
 }
 
-function Row({ row, id, isOpen, isCurrent, isSelected, onClick }) {
+function Row({ row, id, isOpen, hasFailed, isCurrent, isSelected, onClick }) {
   const { node, level, position, dir } = row;
   const indent = { paddingLeft: `${level * 16 - 8}px` };
-  if (!node) return html`<div class="row note" style=${indent} id=${id}>Loading…</div>`;
+  if (!node) return html`<div class="row note" style=${indent} id=${id}>${hasFailed ? "Not loaded" : "Loading…"}</div>`;
   const size = dir.next === null ? dir.children.length : -1;
   return html`<div class="row ${isCurrent ? "current" : ""}" role="treeitem" id=${id} style=${indent}
       aria-level=${level} aria-posinset=${position} aria-setsize=${size} aria-selected=${isSelected}
@@ -142,6 +153,7 @@ function preview(value) {
 
 /** The time until a key expires, which counts down. */
 export function TimeToLive({ expiresAt }) {
-  const seconds = Math.ceil((expiresAt - useNow()) / 1000);
+  useNow();
+  const seconds = Math.ceil((expiresAt - Date.now()) / 1000);
   return html`<span class="ttl ${seconds <= 10 ? "ending" : ""}" title="Time until the key expires">${duration(seconds)}</span>`;
 }

@@ -9,7 +9,7 @@
 export class Node {
   constructor(key) {
     this.key = key;
-    this.name = key.slice(key.lastIndexOf("/") + 1);
+    this.name = nameOf(key);
     this.isDir = false;
     this.value = "";
     this.modifiedIndex = 0;
@@ -20,19 +20,25 @@ export class Node {
     this.children = null;
     /** The name at which the next page starts; `null` if all children are loaded. */
     this.next = null;
+    /** The index of the cluster at the first page. Older events are a part of that page. */
+    this.loadedAt = 0;
     /** The open directories among the children. */
     this.openDirs = new Set();
   }
 
-  /** Takes the fields of a node of the API. */
+  /** Takes the fields of a node of the API. After a read with `keysOnly`, the value stays. */
   update(json) {
     this.isDir = json.dir === true;
-    this.value = json.value ?? "";
+    this.value = json.value ?? this.value;
     this.modifiedIndex = json.modifiedIndex ?? 0;
     this.createdIndex = json.createdIndex ?? 0;
     this.expiresAt = json.ttl === undefined ? null : Date.now() + json.ttl * 1000;
     return this;
   }
+}
+
+export function nameOf(key) {
+  return key.slice(key.lastIndexOf("/") + 1);
 }
 
 /** Compares names by their UTF-8 bytes, like the server. */
@@ -67,7 +73,7 @@ export function childOf(dir, name) {
 }
 
 /** The names below the root that lead to a key; `null` if it is elsewhere. */
-function namesBelow(root, key) {
+export function namesBelow(root, key) {
   return `${key}/`.startsWith(`${root.key}/`) ? key.slice(root.key.length).split("/").filter(Boolean) : null;
 }
 
@@ -108,9 +114,11 @@ export function rowAt(dir, row, level = 1) {
   return { node: dir.children?.[row] ?? null, dir, level, position: row + 1 };
 }
 
-/** The position of the last node of a path, which must be visible. */
-export function rowOf(path) {
+/** The position of a key; -1 if it is not loaded, or below a closed directory. */
+export function rowOf(root, key) {
+  const { path, isComplete } = findPath(root, key);
   let row = -1;
+  if (!isComplete || !path.slice(1, -1).every((dir, at) => path[at].openDirs.has(dir))) return row;
   for (let depth = 1; depth < path.length; depth++) {
     const { at } = search(path[depth - 1].children, path[depth].name);
     row += at + 1;
@@ -121,15 +129,24 @@ export function rowOf(path) {
   return row;
 }
 
-/** Adds the next page of children. `next` is the key at which the following page starts. */
-export function addPage(dir, nodes, next) {
+/**
+ * Replaces the children from the name `start` to the name `next` with a page. `next` is `null` on the last page.
+ * The page must begin within the loaded part, or at its end.
+ */
+export function setPage(dir, { start, nodes, next, index }) {
+  if (next === null || !isLoaded(dir, next)) dir.next = next;
+  dir.loadedAt ||= index;
   dir.children ??= [];
-  for (const json of nodes) dir.children.push(new Node(json.key).update(json));
-  dir.next = next && next.slice(next.lastIndexOf("/") + 1);
+  const [from, to] = [search(dir.children, start).at, next === null ? dir.children.length : search(dir.children, next).at];
+  const known = new Map(dir.children.slice(from, to).map((node) => [node.key, node]));
+  dir.children.splice(from, to - from, ...nodes.map((json) => (known.get(json.key) ?? new Node(json.key)).update(json)));
+  for (const open of dir.openDirs) {
+    if (!open.isDir || childOf(dir, open.name) !== open) dir.openDirs.delete(open);
+  }
 }
 
 /** Whether a name belongs to the part of the directory that was loaded. */
-function isLoaded(dir, name) {
+export function isLoaded(dir, name) {
   if (!dir.children) return false;
   return dir.next === null || compareNames(name, dir.next) < 0;
 }
@@ -149,9 +166,10 @@ export function applyEvent(root, { action, node: json }) {
     if (removes) return child !== undefined && remove(dir, child, json.modifiedIndex);
     if (child) {
       if (child.modifiedIndex < json.modifiedIndex) child.update(json);
+      if (!child.isDir) dir.openDirs.delete(child);
       return true;
     }
-    if (!isLoaded(dir, name)) return false;
+    if (!isLoaded(dir, name) || json.modifiedIndex <= dir.loadedAt) return false;
     // A write also creates the missing directories above its key.
     const key = `${dir.key}/${name}`;
     const fields = isTarget ? json : { dir: true, modifiedIndex: json.modifiedIndex, createdIndex: json.modifiedIndex };

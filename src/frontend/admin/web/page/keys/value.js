@@ -1,10 +1,13 @@
 // Recognizes what a value is, and shows it. Values are always shown as text, never as HTML.
 
 import { count } from "../lib/format.js";
+import { repeat } from "../lib/repeat.js";
 import { html, useEffect, useState } from "../lib/ui.js";
 
 /** Number of bytes of a binary value that the page shows. */
 const BYTES_SHOWN = 16_384;
+/** Time until a failed read of them is repeated, in milliseconds. */
+const RETRY_INTERVAL = 1000;
 
 /** Deeper JSON is not indented further, because the spaces would grow with the square of its size. */
 const LEVELS_INDENTED = 32;
@@ -80,13 +83,20 @@ export function Value({ client, node }) {
 
 /** Reads the bytes of the value, because JSON cannot contain all of them. */
 function Bytes({ client, node }) {
-  const [read, setRead] = useState(null);
-  const [error, setError] = useState(null);
+  const [read, setRead] = useState({});
   useEffect(() => {
-    if (!node.bytes) client.getBytes(node.key).then(setRead, setError);
+    if (node.bytes) return undefined;
+    const stop = new AbortController();
+    repeat(async () => {
+      const { bytes, failure } = await client.getBytes(node.key).then((bytes) => ({ bytes }), (failure) => ({ failure }));
+      if (!stop.signal.aborted) setRead({ bytes, error: failure });
+      if (bytes) stop.abort();
+      return failure;
+    }, stop.signal, RETRY_INTERVAL);
+    return () => stop.abort();
   }, [node.modifiedIndex]);
-  const bytes = node.bytes ?? read;
-  if (error) return html`<p class="message bad" role="alert">${error.message}</p>`;
+  const bytes = node.bytes ?? read.bytes;
+  if (read.error) return html`<p class="message bad" role="alert">${read.error.message}</p>`;
   if (!bytes) return html`<p class="note">Loading…</p>`;
   return html`<pre class="value bytes" tabindex="0">${hexDump(bytes.slice(0, BYTES_SHOWN))}</pre>
     <${Cut} shown=${BYTES_SHOWN} size=${node.size ?? bytes.length} />`;

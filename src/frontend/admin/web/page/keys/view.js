@@ -1,39 +1,38 @@
 // The keys: a tree, a search by path, and the selected key.
 
+import { cleanKey } from "../lib/client.js";
 import { plural, printable } from "../lib/format.js";
 import { html, useEffect, useRef, useState, useStore } from "../lib/ui.js";
 import { Scope } from "../login.js";
 import { Detail } from "./detail.js";
-import { EditDialog } from "./editor.js";
+import { CreateDialog } from "./editor.js";
 import { KeyList } from "./list.js";
 
 export function KeysView({ browser, monitor, path, navigate }) {
   const { selected, error, showsHidden, client } = useStore(browser);
-  const { directory } = useStore(client);
   const flatKeys = monitor.own.status.v3?.flatKeys;
   const [isCreating, setCreating] = useState(false);
-  useEffect(() => browser.follow(), [browser, directory]);
+  useEffect(() => browser.follow(), [browser]);
   useEffect(() => {
-    if (path) browser.show(path);
+    if (path) browser.select(path);
     else browser.deselect();
   }, [path]);
+  const goTo = (key) => (key === path && key ? browser.select(key) : navigate(key));
   return html`<section class="keys ${selected ? "has-detail" : ""}" aria-labelledby="keys-title">
     <div class="toolbar">
       <h1 id="keys-title">Keys</h1>
-      <${Search} browser=${browser} onSelect=${navigate} />
+      <${Search} browser=${browser} onSelect=${goTo} />
       ${flatKeys > 0 && html`<a href="#/v3/flat">${plural(flatKeys, "key")} only in v3</a>`}
       <label class="check"><input type="checkbox" checked=${showsHidden}
         onChange=${(event) => browser.setShowsHidden(event.target.checked)} /> Hidden keys</label>
       ${monitor.isEditable && html`<button type="button" onClick=${() => setCreating(true)}>New key</button>`}
     </div>
     <${Scope} client=${client} error=${error} />
-    ${error && !error.isRefusal && html`<p><button type="button" onClick=${() => browser.reload()}>Try again</button></p>`}
     <div class="panes">
       <${KeyList} browser=${browser} selected=${selected?.key} onSelect=${navigate} />
-      ${selected && html`<${Detail} browser=${browser} selected=${selected} isEditable=${monitor.isEditable}
-        hasHistory=${monitor.own.status.v3?.state === "on"} onClose=${() => navigate("")} />`}
+      ${selected && html`<${Detail} key=${selected.key} browser=${browser} monitor=${monitor} selected=${selected} onClose=${() => navigate("")} />`}
     </div>
-    ${isCreating && html`<${EditDialog} browser=${browser} path=${directoryOf(selected, directory)} onClose=${() => setCreating(false)} />`}
+    ${isCreating && html`<${CreateDialog} monitor=${monitor} path=${directoryOf(selected, client.directory)} onClose=${() => setCreating(false)} />`}
   </section>`;
 }
 
@@ -51,22 +50,18 @@ function Search({ browser, onSelect }) {
     request.current.abort();
     request.current = new AbortController();
     const { signal } = request.current;
-    const text = absolute(event.target.value);
+    const text = `/${event.target.value.trim().replace(/^\/+/, "")}`;
     const keys = await browser.search(text, signal).catch(() => []);
     // The browser shows suggestions without escapes. The tree has the other keys.
     if (!signal.aborted) setFound(keys.filter((key) => printable(key) === key));
   };
   const onSubmit = (event) => {
     event.preventDefault();
-    onSelect(absolute(new FormData(event.target).get("key")));
+    onSelect(cleanKey(new FormData(event.target).get("key").trim()));
   };
   return html`<form class="search" role="search" onSubmit=${onSubmit}>
     <input type="search" name="key" list="found-keys" placeholder="Go to a key, such as /services/web" aria-label="Go to a key"
       autocomplete="off" spellcheck=${false} onInput=${onInput} />
     <datalist id="found-keys">${found.map((key) => html`<option key=${key} value=${key} />`)}</datalist>
   </form>`;
-}
-
-function absolute(path) {
-  return `/${path.trim().replace(/^\/+/, "")}`;
 }

@@ -5,6 +5,9 @@ import { Store } from "./ui.js";
 /** How long a request may take, in milliseconds. Longer than an election. */
 const TIMEOUT = 8000;
 
+/** An error code of the keys API. */
+export const KEY_NOT_FOUND = 100;
+
 /** An error response, or no response (status 0). */
 export class RequestError extends Error {
   constructor(message, status = 0, { errorCode = 0, index = 0 } = {}) {
@@ -28,34 +31,69 @@ export class Client extends Store {
     super();
     /** Base URLs of the members, those that respond first. `Monitor` updates it. */
     this.urls = [origin];
-    /** The header `Authorization`, after a login. */
-    this.authorization = null;
-    this.user = "";
+    /** `{name, password}` from the login form. A user with a certificate has none. */
+    this.login = null;
     /** Whether the cluster accepts only users, and not this one. */
     this.needsLogin = false;
-    /** The directory that the views show. Some users may not read the root, which is "". */
+    /** The `user` as the cluster sees it, and the `directories` that this user may read. The root is "". */
+    this.caller = { user: "", directories: [""] };
+    /** The directory that the views show. */
     this.directory = "";
   }
 
-  /** Throws an error if the cluster does not accept this user. */
-  async login(user, password) {
-    const utf8 = String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`));
-    const authorization = `Basic ${btoa(utf8)}`;
-    await this.#first((url) => this.send(url, "/v2/status", { headers: { Authorization: authorization } }));
-    this.authorization = authorization;
-    this.user = user;
-    this.needsLogin = false;
-    this.changed();
+  get user() {
+    return this.caller.user;
   }
 
-  requireLogin() {
-    this.needsLogin = true;
-    this.changed();
+  /** Changes whenever the page must forget what it has read. */
+  get scope() {
+    return JSON.stringify([this.caller, this.directory]);
+  }
+
+  /** Throws an error if the cluster does not accept this user. */
+  async logIn(login) {
+    const response = await this.#first((url) => this.send(url, "/v2/status?caller=true", { headers: basic(login) }));
+    const { caller = { user: login.name, directories: [] } } = await response.json();
+    this.login = login;
+    this.#setCaller(caller);
+  }
+
+  /** Reads the status of a member. The first member also decides who the user is, and when a login has ended. */
+  async readStatus(url, timeout) {
+    const { login } = this;
+    const decides = () => url === this.urls[0] && login === this.login;
+    try {
+      const status = await (await this.send(url, "/v2/status?caller=true", { timeout })).json();
+      if (status.caller && decides()) this.#setCaller(status.caller);
+      return status;
+    } catch (error) {
+      if (error.isRefusal && decides()) {
+        this.login = null;
+        this.needsLogin = true;
+        this.changed();
+      }
+      throw error;
+    }
+  }
+
+  #setCaller(caller) {
+    if (!this.needsLogin && JSON.stringify(caller) === JSON.stringify(this.caller)) return;
+    const stays = caller.user === this.user && caller.directories.some((directory) => contains(directory, this.directory));
+    this.needsLogin = false;
+    this.caller = caller;
+    this.setDirectory(stays ? this.directory : caller.directories[0] ?? "");
   }
 
   setDirectory(path) {
-    this.directory = path.replace(/\/+$/, "");
+    this.directory = cleanKey(path);
     this.changed();
+  }
+
+  /** Changes to the user's directory above or below a key, unless the present one is such a directory. */
+  approach(key) {
+    const isNear = (directory) => contains(directory, key) || contains(key, directory);
+    const near = [this.directory, ...this.caller.directories].find(isNear);
+    if (near !== undefined) this.setDirectory(near);
   }
 
   /** Reads a path. Returns the JSON and the headers of the response. */
@@ -64,17 +102,25 @@ export class Client extends Store {
     return { json: await response.json(), headers: response.headers };
   }
 
+  /** Reads keys from the state of one member, which needs no leader. `Monitor` says if that state may be old. */
+  getKeys(path, parameters, signal) {
+    return this.get(`${path}?${new URLSearchParams({ ...parameters, quorum: false })}`, signal);
+  }
+
   /** Reads the bytes of a value. The JSON of a key contains only valid UTF-8. */
   async getBytes(key) {
-    const response = await this.#first((url) => this.send(url, `${keyPath(key)}?raw=true`, {}));
+    const response = await this.#first((url) => this.send(url, `${keyPath(key)}?raw=true&quorum=false`));
     return new Uint8Array(await response.arrayBuffer());
   }
 
-  /** Changes a key. Only one member is asked, because the first one may have applied the change. */
-  async change(method, path, form) {
-    const [url] = this.urls;
-    const response = await this.send(url, path, { method, body: new URLSearchParams(form) });
-    return response.json();
+  /** Calls a method of the v3 API, which takes a token in place of a password. */
+  async callV3(url, method, request) {
+    const post = async (path, body, headers) => {
+      const response = await this.send(url, `/v3/${path}`, { method: "POST", body: JSON.stringify(body), headers });
+      return response.json();
+    };
+    const { token } = this.login && this.user ? await post("auth/authenticate", this.login) : {};
+    return post(method, request, token && { Authorization: token });
   }
 
   /** Repeats a request with the next member if one does not respond or is not ready. */
@@ -91,10 +137,13 @@ export class Client extends Store {
     throw error;
   }
 
-  /** Sends a request to one member. Throws a `RequestError` unless the response is successful. */
-  async send(url, path, { signal, timeout = TIMEOUT, ...options }) {
+  /**
+   * Sends a request to one member. Throws a `RequestError` unless the response is successful.
+   * @param {string} url @param {string} path @param {RequestInit & {timeout?: number?}} [options]
+   */
+  async send(url, path, { signal, timeout = TIMEOUT, ...options } = {}) {
     const signals = [signal, timeout && AbortSignal.timeout(timeout)].filter(Boolean);
-    const headers = { ...(this.authorization && { Authorization: this.authorization }), ...options.headers };
+    const headers = { ...(this.login && basic(this.login)), ...options.headers };
     let response;
     try {
       // "include" also sends the certificate of the user.
@@ -107,13 +156,33 @@ export class Client extends Store {
     if (response.ok) return response;
     const body = await response.json().catch(() => ({}));
     const text = [body.message, body.cause].filter(Boolean).join(": ") || `status ${response.status}`;
-    throw new RequestError(response.status === 401 ? this.#refusal(path, options.method) : text, response.status, body);
+    const isForKey = response.status === 401 && path.startsWith("/v2/keys");
+    throw new RequestError(isForKey ? this.#refusal(path, options.method) : text, response.status, body);
   }
 
   #refusal(path, method = "GET") {
     const key = decodeURIComponent(path.replace(/^\/v2\/keys|\?.*/g, ""));
     return `${this.user || "A guest"} has no right to ${method === "GET" ? "read" : "change"} ${key}`;
   }
+}
+
+function basic({ name, password }) {
+  return { Authorization: `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`)))}` };
+}
+
+/** The key that a typed path stands for: `a//b/` is `/a/b`, and the root is "". */
+export function cleanKey(path) {
+  const names = [];
+  for (const name of path.split("/")) {
+    if (name === "..") names.pop();
+    else if (name !== "" && name !== ".") names.push(`/${name}`);
+  }
+  return names.join("");
+}
+
+/** Whether a key is this directory, or is below it. */
+export function contains(directory, key) {
+  return `${key}/`.startsWith(`${directory}/`);
 }
 
 /** The path of a key in the API. */

@@ -1,7 +1,8 @@
 // @ts-check
 // Reads the keys below the prefix of the services, and their history, again and again.
 
-import { directoryPath } from "../lib/client.js";
+import { KEY_NOT_FOUND, directoryPath } from "../lib/client.js";
+import { repeat } from "../lib/repeat.js";
 import { Store } from "../lib/ui.js";
 import { decode, encode, percentEncode } from "../v3/bytes.js";
 import { positionOf } from "../v3/pages.js";
@@ -13,15 +14,10 @@ export const KEYS_MAX = 2000;
 
 /** Time between two reads, in milliseconds. */
 const INTERVAL = 1000;
-/** After a slow read, the pause is this many times as long, so that the member is mostly idle. */
-const PAUSE_FACTOR = 5;
-const PAUSE_MAX = 10_000;
 /** A browser opens at most six connections to a member, and the other parts of the page need some. */
 const PARALLEL_READS = 3;
 /** Number of keys whose history one read asks for. */
 const LOOKUPS_MAX = 20;
-/** The `errorCode` for a key that does not exist. */
-const NOT_FOUND = 100;
 
 /**
  * @typedef {import("./instances.js").Entry} Entry
@@ -79,16 +75,12 @@ export class Catalog extends Store {
   }
 
   /** @param {"error" | "historyError"} field @param {() => Promise<void>} read @param {AbortSignal} signal */
-  async #repeat(field, read, signal) {
-    while (!signal.aborted && !this[field]?.isRefusal) {
-      const started = Date.now();
-      if (!document.hidden) {
-        this[field] = await read().then(() => null, (error) => error);
-        this.changed();
-      }
-      const pause = Math.min(PAUSE_MAX, Math.max(INTERVAL, PAUSE_FACTOR * (Date.now() - started)));
-      await new Promise((resolve) => setTimeout(resolve, this[field] ? INTERVAL : pause));
-    }
+  #repeat(field, read, signal) {
+    repeat(async () => {
+      this[field] = await read().then(() => null, (error) => error);
+      this.changed();
+      return this[field];
+    }, signal, INTERVAL);
   }
 
   /** @param {AbortSignal} signal */
@@ -114,10 +106,10 @@ export class Catalog extends Store {
    */
   async #list(directory, signal) {
     try {
-      const { json, headers } = await this.client.get(`${directoryPath(directory)}?recursive=true&quorum=false&limit=${KEYS_MAX}`, signal);
+      const { json, headers } = await this.client.getKeys(directoryPath(directory), { recursive: true, limit: KEYS_MAX }, signal);
       return { nodes: flatten(json.node), isCut: headers.has("Link") };
     } catch (error) {
-      if (/** @type {RequestError} */ (error).code !== NOT_FOUND) throw error;
+      if (/** @type {RequestError} */ (error).code !== KEY_NOT_FOUND) throw error;
       return { nodes: [], isCut: false };
     }
   }

@@ -3,7 +3,8 @@
 // A service registers a key with a TTL, and writes it again before it expires. Watchers do not see
 // writes that only refresh the TTL, so this reads all keys with a TTL every second.
 
-import { directoryPath } from "../lib/client.js";
+import { KEY_NOT_FOUND, directoryPath, keyPath } from "../lib/client.js";
+import { repeat } from "../lib/repeat.js";
 import { Store } from "../lib/ui.js";
 
 const INTERVAL = 1000;
@@ -13,6 +14,8 @@ const PAUSE = 5 * INTERVAL;
 export const LIMIT = 500;
 /** How long the page remembers refreshes, and services that have stopped, in milliseconds. */
 export const MEMORY = 120_000;
+/** Number of keys for which one read asks why they have left the list. */
+const LOOKUPS_MAX = 10;
 
 class Service {
   constructor(node) {
@@ -22,6 +25,8 @@ class Service {
     /** When the key disappeared; `null` while it exists. */
     this.endedAt = null;
     this.hasExpired = false;
+    /** Whether a read of the key has confirmed that it is gone. */
+    this.isChecked = false;
     this.modifiedIndex = node.modifiedIndex;
     /** The longest time to live that was seen, in seconds. */
     this.ttl = 0;
@@ -41,6 +46,7 @@ class Service {
     if (this.endedAt) return;
     this.endedAt = Math.min(now, this.expiresAt);
     this.hasExpired = this.expiresAt - now < 2 * INTERVAL;
+    this.isChecked = false;
   }
 
   /** The times between two refreshes in milliseconds, the shortest first. */
@@ -64,8 +70,6 @@ export class Services extends Store {
     this.error = null;
   }
 
-  /** The directory that was read last, and when. */
-  #directory = "";
   #readAt = 0;
 
   /** All services, sorted by key. */
@@ -75,31 +79,40 @@ export class Services extends Store {
 
   /** Reads the services until the returned function is called. */
   follow() {
-    let isStopped = false;
-    const run = async () => {
-      while (!isStopped) {
-        if (!document.hidden) await this.#read();
-        await new Promise((resolve) => setTimeout(resolve, INTERVAL));
-      }
-    };
-    run();
-    return () => {
-      isStopped = true;
-    };
+    const stop = new AbortController();
+    // The pause must not grow, because it limits the precision of the times.
+    repeat(() => this.#read(), stop.signal, INTERVAL, 0);
+    return () => stop.abort();
   }
 
   async #read() {
-    const { directory } = this.client;
-    if (this.error?.isRefusal && directory === this.#directory) return;
-    this.#directory = directory;
     try {
-      const { json } = await this.client.get(`${directoryPath(directory)}?expiring=true&limit=${LIMIT}`);
-      this.#update(json.node.nodes, Date.now());
+      const node = await this.#get(directoryPath(this.client.directory), { expiring: true, limit: LIMIT });
+      this.#update(node?.nodes ?? [], Date.now());
+      await this.#forgetExisting();
       this.error = null;
     } catch (error) {
       this.error = error;
     }
     this.changed();
+  }
+
+  /** Returns `null` for a key that does not exist. */
+  async #get(path, parameters) {
+    try {
+      return (await this.client.getKeys(path, parameters)).json.node;
+    } catch (error) {
+      if (error.code === KEY_NOT_FOUND) return null;
+      throw error;
+    }
+  }
+
+  /** A key also leaves the list when it becomes permanent. */
+  async #forgetExisting() {
+    for (const service of this.list.filter(({ endedAt, isChecked }) => endedAt && !isChecked).slice(0, LOOKUPS_MAX)) {
+      service.isChecked = true;
+      if (await this.#get(keyPath(service.key), { keysOnly: true, limit: 1 })) this.byKey.delete(service.key);
+    }
   }
 
   #update(nodes, now) {

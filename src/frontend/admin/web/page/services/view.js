@@ -1,6 +1,6 @@
 // The services with the states of their instances, and how regularly each key with a TTL is refreshed.
 
-import { keyPath } from "../lib/client.js";
+import { cleanKey, contains, keyPath } from "../lib/client.js";
 import { count, duration, plural, printable, timeOfDay } from "../lib/format.js";
 import { html, useEffect, useMemo, useNow, useStore } from "../lib/ui.js";
 import { Commands, quote } from "../help/commands.js";
@@ -14,12 +14,16 @@ const LEVELS = { running: "good", late: "warning", stopped: "bad" };
 const INSTANCE_LEVELS = { up: "good", invalid: "bad", down: "bad", expired: "warning", removed: "neutral" };
 const REFRESH_COLUMNS = ["Refreshes", "Every", "Expires in"];
 
-/** `services` has the refreshes of the keys with a TTL. `path` is the prefix in the URL, if there is one. */
-export function ServicesView({ services: refreshes, monitor, path }) {
+/** `path` is the prefix in the URL, if there is one. */
+export function prefixOf(path) {
+  return path.startsWith("/") ? cleanKey(path) : PREFIX;
+}
+
+/** `services` has the refreshes of the keys with a TTL. */
+export function ServicesView({ services: refreshes, monitor, prefix }) {
   const { list, error, client } = useStore(refreshes);
   const now = useNow();
   useEffect(() => refreshes.follow(), [refreshes]);
-  const prefix = path.startsWith("/") ? path.replace(/\/+$/, "") : PREFIX;
   const catalog = useCatalog(client, monitor, prefix);
   const { services } = catalog;
   const instances = services.flatMap((service) => service.instances);
@@ -35,7 +39,9 @@ export function ServicesView({ services: refreshes, monitor, path }) {
     ${catalog.isCut && html`<p class="message warning">This prefix has too many keys. The page shows only the first ones,
       at most ${count(KEYS_MAX)}. Use <code>quorate services</code> to see all.</p>`}
     ${services.length > 0 && html`<${ServiceTable} services=${services} refreshes=${refreshes.byKey} catalog=${catalog} now=${now} />`}
-    ${services.length === 0 && catalog.entries && html`<p class="note">No service is registered below <code>${prefix}/</code>.</p>`}
+    ${services.length === 0 && catalog.entries && html`<p class="note">${contains(prefix, catalog.directory)
+      ? html`No service is registered below <code>${catalog.directory}/</code>.`
+      : html`The services below <code>${prefix}/</code> are not in this directory.`}</p>`}
     <${HistoryNote} catalog=${catalog} />
     ${others.length > 0 && (catalog.entries || catalog.error) && html`<${OtherKeys} list=${others} now=${now} />`}
     ${list.length > 0 && html`<p class="note">The marks show the refreshes of the last two minutes, since this page was
@@ -48,9 +54,9 @@ export function ServicesView({ services: refreshes, monitor, path }) {
 }
 
 function useCatalog(client, monitor, prefix) {
-  // A user with few rights may have opened the directory of one service.
-  const directory = client.directory.startsWith(`${prefix}/`) ? client.directory : prefix;
-  const v3Status = () => monitor.members.find(({ url }) => url === client.urls[0])?.status?.v3;
+  // A user with few rights may have opened the directory of one service, or one without services.
+  const directory = contains(client.directory, prefix) ? prefix : client.directory;
+  const v3Status = () => monitor.serving.status.v3;
   const catalog = useStore(useMemo(() => new Catalog(client, prefix, directory, v3Status), [client, prefix, directory]));
   useEffect(() => catalog.follow(), [catalog]);
   return catalog;

@@ -9,7 +9,7 @@ import { isArgument } from "./history.js";
 import { Chooser, Notice, Pager, usePages } from "./parts.js";
 
 /**
- * @typedef {{user?: string, urls: string[]}} Client
+ * @typedef {{user: string, login: {name: string}?, urls: string[]}} Client
  * @typedef {{revision: number, timeMs: number?, user: string?, kind: string, keys: number, firstKey: string}} Change
  */
 
@@ -45,7 +45,7 @@ function Table({ changes }) {
 /** @param {{client: Client, prefix: string}} properties */
 function Undo({ client, prefix }) {
   const keys = prefix ? `${prefix.startsWith("-") ? "-- " : ""}${quote(prefix)}` : "--all";
-  const user = client.user ? ` --user ${quote(client.user)}` : "";
+  const user = client.login ? ` --user ${quote(client.login.name)}` : "";
   const shell = `quorate undo --endpoints ${quote(client.urls.join(","))}${user} --revision REVISION ${keys}`;
   const what = "Put a revision of this list in place of REVISION. The command lists the keys, and asks.";
   return html`<${Commands} client=${client} title="Undo one change" items=${[{ what, shell }]} />`;

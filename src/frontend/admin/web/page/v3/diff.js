@@ -23,7 +23,8 @@ export function difference(before, after) {
   return skipSame(compare(...texts.map((text) => (text ? text.split("\n") : []))));
 }
 
-function compare(old, now) {
+/** Returns a row for each line of two lists of lines. */
+export function compare(old, now) {
   const shorter = Math.min(old.length, now.length);
   let [start, end] = [0, 0];
   while (start < shorter && old[start] === now[start]) start++;

@@ -33,8 +33,8 @@ function Changes({ client, name }) {
 }
 
 function Change({ client, name, change }) {
-  const { revision, age, before, after } = change;
-  const action = before && after ? "Changed" : after ? "Created" : "Deleted";
+  const { revision, age, isExpiry, before, after } = change;
+  const action = before && after ? "Changed" : after ? "Created" : isExpiry ? "Expired" : "Deleted";
   const sizes = [before, after].filter(Boolean).map(({ valueSize }) => bytes(valueSize)).join(" → ");
   // A revision never changes, but each response has new objects.
   const content = useMemo(() => html`<${Difference} before=${before} after=${after} />`, [revision]);
@@ -47,7 +47,7 @@ function Change({ client, name, change }) {
 
 function Undo({ client, name, to }) {
   const text = decode(name);
-  const login = client.user ? ` Set ETCDCTL_USERNAME to ${client.user}:PASSWORD first.` : "";
+  const login = client.login ? ` Set ETCDCTL_USERNAME to ${client.login.name}:PASSWORD first.` : "";
   const what = `Go back to revision ${count(to)}. This includes all other keys that begin with this name. The command lists them, and asks.${login}`;
   const shell = `quorate undo --endpoints ${quote(client.urls.join(","))} --to ${to} ${text.startsWith("-") ? "-- " : ""}${quote(text)}`;
   return html`<${Commands} client=${client} title="Undo this and later changes" items=${[{ what, shell }]} />`;

@@ -1,13 +1,13 @@
 // A list of `/debug/v3`. Only the page that is shown is in memory, and it is read again and again.
 
+import { repeat } from "../lib/repeat.js";
 import { Store } from "../lib/ui.js";
 import { percentEncode } from "./bytes.js";
 
 /** Time between two reads, in milliseconds. */
 const INTERVAL = 2000;
-/** After a slow read, the pause is this many times as long, so that the member is mostly idle. */
+/** A list may pass many keys, so the pause after a slow read is longer than usual. */
 const PAUSE_FACTOR = 10;
-const PAUSE_MAX = 10_000;
 
 /** The parameters with which a list begins at this key or lease, or before this revision. */
 export function positionOf({ id, key, skip, before }) {
@@ -56,28 +56,24 @@ export class Pages extends Store {
     this.#restart();
   }
 
-  async #restart() {
+  #restart() {
     this.#stop.abort();
     this.#stop = new AbortController();
     this.next = null;
     const { signal } = this.#stop;
-    while (!signal.aborted) {
-      const started = Date.now();
-      if (!document.hidden) await this.#read(signal);
-      const pause = Math.min(PAUSE_MAX, Math.max(INTERVAL, PAUSE_FACTOR * (Date.now() - started)));
-      await new Promise((resolve) => setTimeout(resolve, this.error ? INTERVAL : pause));
-    }
+    repeat(() => this.#read(signal), signal, INTERVAL, PAUSE_FACTOR);
   }
 
   async #read(signal) {
     const { json, error = null } = await this.client.get(`${this.path}&${this.#positions.at(-1) ?? ""}`, signal)
       .catch((error) => ({ error }));
-    if (signal.aborted) return;
+    if (signal.aborted) return null;
     this.error = error;
     this.json = json ?? null;
     this.items = json?.items ?? null;
     this.next = json?.next ? positionOf(json.next) : null;
     this.readAt = Date.now();
     this.changed();
+    return error;
   }
 }

@@ -43,7 +43,7 @@ function Table({ caption, items }) {
     <tbody>${items.map((item) => html`<tr>
       <th scope="row" class="bytes"><${Name} item=${item} /></th>
       <td data-label="Size"><${Use} used=${item.bytes} limit=${item.quota?.bytes} format=${bytes} /></td>
-      <td data-label="Keys"><${Use} used=${item.keys} limit=${item.quota?.keys} format=${count} /></td>
+      <td data-label="Keys"><${KeyCount} item=${item} /></td>
       <td data-label="Quota">${item.quota ? html`<${State} used=${share(item)} />` : "–"}</td>
     </tr>`)}</tbody>
   </table></div>`;
@@ -60,12 +60,18 @@ function Use({ used, limit, format }) {
   return html`${format(used)}${limit > 0 && html`<span class="note"> of ${format(limit)}</span>`}`;
 }
 
+/** A quota also counts hidden keys, and the directories that v2 has created. */
+function KeyCount({ item: { keys, quotaKeys, quota } }) {
+  if (!quota?.keys || keys === quotaKeys) return html`<${Use} used=${keys} limit=${quota?.keys} format=${count} />`;
+  return html`${count(keys)}<div class="note">${count(quotaKeys)} of ${count(quota.keys)} with directories and hidden keys</div>`;
+}
+
 function State({ used }) {
   const level = used >= 1 ? "bad" : used >= NEARLY ? "warning" : "good";
   return html`<span class="state ${level}">${count(Math.floor(used * 100 + 1e-9))} % used</span>`;
 }
 
 /** The used share of the limit that is nearer. */
-function share({ bytes, keys, quota }) {
-  return Math.max(quota.bytes && bytes / quota.bytes, quota.keys && keys / quota.keys);
+function share({ bytes, quotaKeys, quota }) {
+  return Math.max(quota.bytes && bytes / quota.bytes, quota.keys && quotaKeys / quota.keys);
 }

@@ -13,9 +13,8 @@ import { Prefixes } from "./prefixes.js";
 
 /** `path` is `/flat`, `/keys`, `/leases`, `/leases/ID`, `/prefixes/PREFIX`, `/changes/PREFIX` or `/history/KEY`. */
 export function V3View({ monitor, path }) {
-  const { client, members } = useStore(monitor);
   // The lists come from the same member. Each member has its own history.
-  const member = members.find(({ url, status }) => url === client.urls[0] && status?.v3) ?? monitor.own;
+  const { client, serving: member } = useStore(monitor);
   const { v3 } = member.status;
   return html`<section class="v3" aria-labelledby="v3-title">
     <h1 id="v3-title">The v3 API</h1>
