@@ -71,7 +71,7 @@ async fn follow(host: String, first: (SocketAddr, Arc<TcpListener>), sender: wat
             }
         }
         if !next.is_empty() && !next.keys().eq(sender.borrow().keys()) {
-            tracing::info!(addresses = ?Vec::from_iter(next.keys()), "listening on the addresses of {host}");
+            tracing::info!(addresses = ?next.keys().collect::<Vec<_>>(), "listening on the addresses of {host}");
             sender.send_replace(next);
         }
         drop(known);

@@ -148,7 +148,7 @@ impl Endpoints {
     pub(super) fn adopt(&self, responded: Url, announced: Vec<Url>) {
         let (urls, mut known) = (usable(announced, &responded), self.known());
         if known.given.contains(&responded) {
-            known.replaced = Some(responded.clone());
+            known.replaced = Some(responded);
         }
         if !urls.is_empty() {
             self.replace(&mut known, urls.into());

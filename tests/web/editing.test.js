@@ -9,7 +9,7 @@ import { Cluster, keepWriting, until } from "./cluster.js";
 let browser, cluster, page, stopWriting;
 
 before(async () => {
-  [browser, cluster] = await Promise.all([startBrowser(), Cluster.start(3, ["-web-editing", "-strict-reads"])]);
+  [browser, cluster] = await Promise.all([startBrowser(), Cluster.start(3, ["-web-editing"])]);
   stopWriting = keepWriting(100, (round) => cluster.keys("PUT", "/busy", { value: round }));
   page = await openPage(browser, `${cluster.members[1].url}/#/keys`);
 });

@@ -10,7 +10,7 @@ import { Cluster, keepWriting } from "./cluster.js";
 let browser, cluster, stopWriting;
 
 before(async () => {
-  [browser, cluster] = await Promise.all([startBrowser(), Cluster.start(3, ["-web-editing", "-strict-reads"])]);
+  [browser, cluster] = await Promise.all([startBrowser(), Cluster.start(3, ["-web-editing"])]);
   stopWriting = keepWriting(50, (round) => set("/busy", round));
 });
 

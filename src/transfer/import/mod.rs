@@ -109,8 +109,7 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
         (Ok(Some(database)), None) => {
             database.describe().map_or(Ok(()), |contents| Err(ImportError::HasV3(path.clone(), contents)))?;
         }
-        (Err(error), Some(true)) => return Err(error),
-        (Err(error @ ImportError::Running(_)), None) => return Err(error),
+        (Err(error), Some(true)) | (Err(error @ ImportError::Running(_)), None) => return Err(error),
         (Err(error), None) => return Err(ImportError::UnreadableV3(error.into())),
         (Ok(None), _) | (_, Some(false)) => {}
     }
