@@ -45,7 +45,6 @@
 //! | add and remove members | [`Client::add_member`] |
 //! | connect with TLS or a password | [`Client::builder`] |
 //! | use the features of a new version | [`Client::finish_upgrade`] |
-//! | build a program that calls `Node::start` | [`legacy`] |
 //!
 //! # Where v2 and v3 differ
 //!
@@ -112,9 +111,6 @@ mod crash;
 mod discovery;
 mod embed;
 mod frontend;
-#[deprecated(note = "use `quorate::Server` and `quorate::Client`")]
-#[allow(deprecated)]
-pub mod legacy;
 mod limits;
 mod logging;
 mod member;
@@ -159,13 +155,6 @@ pub use member::Member;
 pub use server::config::Config;
 pub use server::{LeaveError, RecoverError, RecoveryPlan, Server, ServerError, StartError, StopCause};
 pub use store::Action;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use legacy::{
-    Backend, BackendError, Command, Consistency, Handle, Key, NodeWatch, StoreError, WatchItem, WatchRequest,
-    client,
-};
 
 // Rustdoc has no other pages of the manual. Of two definitions of a link, the first one counts.
 #[cfg(doc)]

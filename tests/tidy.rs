@@ -25,7 +25,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("transfer", &["member", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["fleet", "v2_client", "v3_client", "proto", "tls"]),
-    ("legacy", &["member", "v2_client", "replica", "server", "store"]),
     (
         "embed",
         &[
@@ -409,43 +408,6 @@ fn requests_for_keys_pass_the_gate() {
             assert!(is_known || !code.contains(call), "{} calls {call}) without the gate", path.display());
         }
     }
-}
-
-/// A method of the core must be public before the root crate can call it. If the root crate exports its type,
-/// users can call it too, and it can never change again. So make it a function.
-#[test]
-fn the_exported_types_of_the_core_have_only_their_released_methods() {
-    let exported = [
-        "Action",
-        "ChangeError",
-        "ClusterTime",
-        "Command",
-        "Compare",
-        "ErrorCode",
-        "Key",
-        "MemberChange",
-        "StoreError",
-    ];
-    let mut methods = Vec::new();
-    // The v3 API has other types with some of these names.
-    for path in source_files("core").iter().filter(|path| !path.starts_with(root().join("src/core/store/v3")))
-    {
-        let mut owner = None;
-        for line in read_without_tests(path).lines() {
-            if line.starts_with("impl") || line == "}" {
-                let name =
-                    line.trim_end_matches(" {").rsplit(' ').next().and_then(|name| name.split('<').next());
-                owner = exported.into_iter().find(|exported| Some(*exported) == name);
-            } else if let Some(owner) = owner
-                && let Some(rest) =
-                    line.strip_prefix("    pub fn ").or(line.strip_prefix("    pub const fn "))
-            {
-                methods.push(format!("{owner}::{}", rest.split(['(', '<']).next().unwrap()));
-            }
-        }
-    }
-    methods.sort();
-    assert_eq!(methods, include_str!("programs/released_api/core_methods.txt").lines().collect::<Vec<_>>());
 }
 
 /// The files of a member that may start threads or tasks without `system::supervisor`.

@@ -88,12 +88,6 @@ impl Error {
         matches!(self, Self::NoQuorum(_) | Self::MaybeApplied(_) | Self::Unavailable(_))
     }
 
-    /// The older name of [`Error::is_transient`].
-    #[must_use]
-    pub fn may_pass(&self) -> bool {
-        self.is_transient()
-    }
-
     /// The error for an error code of the v2 API.
     fn from_code(code: u16, message: &str, cause: String) -> Self {
         const fn number(code: ErrorCode) -> u16 {

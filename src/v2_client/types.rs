@@ -1,6 +1,4 @@
 //! Options of requests, and types of responses.
-//!
-//! `legacy::client` exports all but `CommandVersions`, so a new field would break programs.
 
 use serde::Deserialize;
 

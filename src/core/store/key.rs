@@ -21,10 +21,6 @@ pub struct Key<B = Bytes>(B);
 pub type KeyRef<'a> = Key<&'a [u8]>;
 
 impl Key {
-    /// The longest key that the first version accepted from clients, in bytes.
-    #[deprecated(note = "use `quorate::Server` and `quorate::Client`")]
-    pub const MAX_LEN: usize = 16 * 1024;
-
     /// Cleans a path as Go's `path.Clean("/" + raw)` does: the result is absolute, without empty
     /// and `.` segments, and with `..` resolved, never above the root. Copies the bytes.
     #[must_use]

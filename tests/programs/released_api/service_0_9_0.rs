@@ -1,4 +1,4 @@
-//! The complete service in the documentation of 0.8.0. Only compiled.
+//! The complete service in the documentation of 0.9.0. Only compiled.
 
 #![allow(unused, clippy::pedantic, reason = "the example stays as it was")]
 

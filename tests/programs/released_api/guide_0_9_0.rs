@@ -1,4 +1,4 @@
-//! The examples in the guide of 0.6.0. The complete programs run, and the other ones are only compiled.
+//! The examples in the guide of 0.9.0. The complete programs run, and the other ones are only compiled.
 
 #![allow(dead_code, clippy::pedantic, reason = "the examples stay as they were")]
 
@@ -31,37 +31,29 @@ mod several_replicas {
             .cluster_secret(secret)
             .keep_voters(3, Duration::from_secs(30 * 60))
             .memory_bytes(512 << 20);
-        config.listen_peer_urls = vec![("0.0.0.0", 7001).into()];
+        config.listen_peer_urls = vec![("::", 7001).into()]; // all addresses of IPv4 and IPv6
         config.peers = vec![("app-peers", 7001).into()]; // a DNS name for all replicas
         config
     }
 }
 
-mod exit {
-    use quorate::{LeaveError, Server};
-
-    async fn stop(server: Server) -> Result<(), LeaveError> {
-        match server.leave().await {
-            Err(LeaveError::StillMember(reason)) => {
-                eprintln!("keep the disk of this replica: {reason}");
-                Ok(())
-            }
-            left => left,
-        }
-    }
-}
-
 mod repeated_write {
     use quorate::Error;
-    use quorate::v3::{Client, Compare};
+    use quorate::v3::{Client, Compare, LeaseId};
     use std::time::Duration;
 
-    async fn submit_once(v3: &Client, id: &str, job: &str) -> Result<(), Error> {
+    async fn submit_once(v3: &Client, id: &str, job: &str, expiry: LeaseId) -> Result<(), Error> {
         let (seen, waiting) = (format!("/seen/{id}"), format!("/waiting/{id}"));
-        let submit = v3.txn().when(Compare::absent(&seen)).then(v3.put(&seen, "")).then(v3.put(waiting, job));
+        let submit = v3
+            .txn()
+            .when(Compare::absent(&seen))
+            .then(v3.put(&seen, "").lease(expiry))
+            .then(v3.put(waiting, job));
         for _ in 0..10 {
             match submit.clone().await {
-                Err(error) if error.may_pass() => tokio::time::sleep(Duration::from_secs(1)).await,
+                Err(error) if error.is_transient() && !v3.is_stopped() => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
                 ended => return ended.map(drop),
             }
         }
