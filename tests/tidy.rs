@@ -328,13 +328,13 @@ fn the_front_end_imports_only_lower_layers() {
 }
 
 #[test]
-fn only_the_folder_core_sees_all_parts_of_the_replica() {
+fn only_the_folder_step_sees_all_parts_of_the_replica() {
     let src = root().join("src");
-    let core = src.join("core/replica/core");
-    for path in source_files("replica").into_iter().filter(|path| !path.starts_with(&core)) {
+    let step = src.join("core/replica/step");
+    for path in source_files("replica").into_iter().filter(|path| !path.starts_with(&step)) {
         assert!(
-            !imports(&src, &path).iter().any(|used| used.starts_with(&core)),
-            "{} imports `core`",
+            !imports(&src, &path).iter().any(|used| used.starts_with(&step)),
+            "{} imports `step`",
             path.display()
         );
         assert!(
@@ -426,8 +426,8 @@ const UNSUPERVISED: &[&str] = &[
     "transport/snapshot/receiver.rs",
     // The caller waits for the result.
     "embed/tasks.rs",
-    "member/core/published.rs",
-    "member/core/thread.rs",
+    "member/driver/published.rs",
+    "member/driver/thread.rs",
     "server/peer_routes.rs",
     "tls/port.rs",
     "transport/verify.rs",
@@ -533,8 +533,8 @@ fn only_timed_tests_have_an_upper_bound_of_time() {
 fn imports_are_found() {
     assert_eq!(use_paths("crate::a::{b::{C, D}, e}"), ["crate::a::b::C", "crate::a::b::D", "crate::a::e"]);
     let src = root().join("src");
-    let driver = imports(&src, &src.join("member/core/driver.rs"));
-    assert!(driver.contains(&src.join("member/core/context.rs")));
+    let driver = imports(&src, &src.join("member/driver/event_loop.rs"));
+    assert!(driver.contains(&src.join("member/driver/context.rs")));
     assert!(driver.contains(&src.join("member/watch/mod.rs")));
     let state = imports(&src, &src.join("core/replica/state/mod.rs"));
     assert!(state.contains(&src.join("core/store/mod.rs")));

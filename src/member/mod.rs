@@ -22,8 +22,8 @@
 //! Everything that all members must agree on is decided in `replica` and `store`, not here.
 
 pub(crate) mod alarms;
-pub(crate) mod core;
 pub(crate) mod disk;
+pub(crate) mod driver;
 mod end;
 mod error;
 mod grant_gate;

@@ -1,4 +1,4 @@
-//! Whether a thread on which all clients depend has stalled. `core::watchdog` decides that.
+//! Whether a thread on which all clients depend has stalled. `driver::watchdog` decides that.
 
 use super::error::BackendError;
 use std::fmt::{self, Display, Formatter};

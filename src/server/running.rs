@@ -5,7 +5,7 @@ use super::error::LeaveError;
 use super::fleet::departure::depart;
 use super::tls::TlsPorts;
 use crate::frontend;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::peers::connections::Peers;
 use crate::member::{Handle, Member, ServerError, Status, StopCause};
 use crate::replica::{Description, Input, MemberChange, Presence};

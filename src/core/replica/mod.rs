@@ -15,7 +15,7 @@
 //! ```
 //!
 //! Each folder is a part with a type whose fields are private. Its methods get the other parts that they
-//! need as arguments, and only `core` sees all of them. `src/README.md` lists the parts, and
+//! need as arguments, and only `step` sees all of them. `src/README.md` lists the parts, and
 //! `deploy/safety.md` the departures from Raft.
 //!
 //! Invariants, and where they are asserted:
@@ -25,7 +25,7 @@
 //! - Cluster time never decreases from one entry to the next (`ttl::lessor`).
 //! - A message that promises something about the disk is sent after the write is on disk (`log::writes`
 //!   asserts it for votes).
-//! - The state of a leader exists exactly during its term, and a leader has its keys (`core::flush`).
+//! - The state of a leader exists exactly during its term, and a leader has its keys (`step::flush`).
 //!
 //! Two more hold by construction, and the simulation checks them:
 //! - A request is answered after this member has applied it. Only keep-alives may be answered earlier (`ttl`).
@@ -39,7 +39,6 @@
 mod admission;
 mod borrowed;
 mod config;
-mod core;
 mod effects;
 mod elections;
 mod failure;
@@ -56,6 +55,7 @@ mod peers;
 mod replication;
 mod requests;
 mod state;
+mod step;
 mod survivors;
 mod thresholds;
 mod ttl;
@@ -69,9 +69,6 @@ pub use crate::proto::peer::{Outlook, Recoveries, Recovery, Reserve, Safety, Spa
 pub use crate::proto::state::{Founding, Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
-pub use core::Replica;
-pub use core::condition::Condition;
-pub use core::snapshots::DroppedKeys;
 pub use effects::{
     Effect, Effects, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token, WakeThresholds,
 };
@@ -104,6 +101,9 @@ pub use state::v3::V3_VERSION;
 pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
 };
+pub use step::Replica;
+pub use step::condition::Condition;
+pub use step::snapshots::DroppedKeys;
 pub use survivors::{Obstacle, Survivor, Survivors};
 pub use thresholds::Thresholds;
 pub use ttl::renewal_queue::{RenewalQueue, pause_after_renewal};

@@ -1,7 +1,7 @@
 //! Writes checkpoints in the background.
 
 use super::background::BackgroundThread;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
 use crate::replica::{Input, State};

@@ -1,6 +1,6 @@
 //! The thread that reads old log entries for followers that are far behind.
 
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::replica::{Input, LogPosition, LogRead};
 use crate::storage::Log;
 use crossbeam_channel::Receiver;

@@ -13,7 +13,7 @@ use super::background::BackgroundThread;
 use super::monitor::FreeSpace;
 use crate::limits::LogLimit;
 use crate::member::alarms::Alarms;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
 use crate::replica::{Input, LogPosition, LogWrite};

@@ -7,7 +7,7 @@
 //! The leader decides whether the cluster refuses writes (`replica::LowSpace`).
 
 use crate::member::alarms::Alarms;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::replica::{Input, SpaceLevel};
 use crate::storage::{DiskSpace, StorageError, disk_space};
 use crossbeam_channel::{Receiver, RecvTimeoutError};

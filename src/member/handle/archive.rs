@@ -2,7 +2,7 @@
 
 use super::Handle;
 use crate::member::bootstrap_of;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::long_work::on_blocking_thread;
 use crate::member::token_aliases::{alias, rename_in_entry};
 use crate::member::{BackendError, Consistency, Summary};

@@ -2,8 +2,8 @@
 
 use super::Handle;
 use crate::auth::{Auth, TokenChange};
-use crate::member::core::change::{Change, Changed};
-use crate::member::core::input::DriverInput;
+use crate::member::driver::change::{Change, Changed};
+use crate::member::driver::input::DriverInput;
 use crate::member::error::{BackendError, MembersError};
 use crate::member::ids;
 use crate::member::view::Member;

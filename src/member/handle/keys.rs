@@ -1,7 +1,7 @@
 //! Reads, writes and watches keys.
 
 use super::Handle;
-use crate::member::core::request_queue::Request;
+use crate::member::driver::request_queue::Request;
 use crate::member::error::{BackendError, V3Error};
 use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View, WatchRequest, Written};

@@ -15,13 +15,13 @@ pub(crate) use archive::{LogError, SharedLog};
 pub(crate) use recovery::Leftovers;
 
 use super::alarms::Alarms;
-use super::core::clock::ClusterClock;
-use super::core::context::KnownStatus;
-use super::core::input::DriverInput;
-use super::core::published::Published;
-use super::core::request_queue::RequestQueue;
-use super::core::slow_requests::SlowReads;
 use super::disk::monitor::FreeSpace;
+use super::driver::clock::ClusterClock;
+use super::driver::context::KnownStatus;
+use super::driver::input::DriverInput;
+use super::driver::published::Published;
+use super::driver::request_queue::RequestQueue;
+use super::driver::slow_requests::SlowReads;
 use super::end::{ServerError, StopCause};
 use super::error::BackendError;
 use super::long_work::LongWork;
@@ -116,7 +116,7 @@ impl Handle {
         self.running()?.alarms.stall.limit(answer).await?.map_err(|_| BackendError::Stopped)
     }
 
-    /// Whether the core thread or the watch thread has stalled; see [`super::core::watchdog`].
+    /// Whether the core thread or the watch thread has stalled; see [`super::driver::watchdog`].
     pub(crate) fn is_stalled(&self) -> bool {
         self.running().is_ok_and(|running| running.alarms.stall.is_active())
     }

@@ -1,7 +1,7 @@
 //! What a member tells an operator who recovers its cluster, before and afterwards.
 
 use super::Handle;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::error::BackendError;
 use crate::replica::{Input, Obstacle, Survivors};
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use super::clocks::{ClockComparison, with_wall_clock};
 use super::codec::encode;
 use super::traffic::AppendCounter;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
 use crate::proto::peer::Report;

@@ -4,7 +4,7 @@
 //! `replica::participation` decides this. This module also logs the answers of the other members,
 //! and what an operator can do.
 
-use crate::member::core::context::DriverContext;
+use crate::member::driver::context::DriverContext;
 use crate::member::notes;
 use crate::member::peers::connections::PeerList;
 use crate::member::watch::AppliedBatch;

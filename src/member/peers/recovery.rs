@@ -1,6 +1,6 @@
 //! Carries out what `replica::participation::recovery` has decided, and tells the operator.
 
-use crate::member::core::context::DriverContext;
+use crate::member::driver::context::DriverContext;
 use crate::member::notes::{self, Superseded};
 use crate::member::{ServerError, StopCause};
 use crate::replica::{LogPosition, Replica};

@@ -10,9 +10,9 @@
 //! and the new one is built from the disk.
 
 use super::codec::decode;
-use crate::member::core::input::DriverInput;
-use crate::member::core::published::Published;
 use crate::member::disk::background::BackgroundThread;
+use crate::member::driver::input::DriverInput;
+use crate::member::driver::published::Published;
 use crate::member::memory::MemoryBudget;
 use crate::member::progress::{Progress, key_count};
 use crate::proto::state::Record;

@@ -1,7 +1,7 @@
 //! The live watchers, and the watch thread that sends events to them.
 
 use super::queue::{self, Queue, Sender};
-use crate::member::core::published::Published;
+use crate::member::driver::published::Published;
 use crate::member::{ClockReading, RangeWatches, WatchEvent};
 use crate::store::v3::{Revision, Revisions};
 use crate::store::{Event, Key, Outcome, WatcherHub, WatcherId};

@@ -1,5 +1,5 @@
 use super::{AppliedBatch, BATCHES_MAX, Watch, WatchDispatcher};
-use crate::member::core::published::Published;
+use crate::member::driver::published::Published;
 use crate::member::{ClockReading, Summary, View, WatchItem, WatchRequest};
 use crate::store::{ClusterTime, Command, HistoryLimits, Key, Outcome, Store};
 use std::future::Future as _;

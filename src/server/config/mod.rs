@@ -29,7 +29,7 @@ pub(super) use port::Port;
 
 use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
-use crate::member::core::short_history::Retention;
+use crate::member::driver::short_history::Retention;
 use crate::replica::Healing;
 use crate::text::setting::{Audience, Setting};
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};

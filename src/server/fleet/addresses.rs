@@ -6,7 +6,7 @@
 
 use crate::discovery::{self, DiscoveryRequest, DiscoveryService};
 use crate::member::Member;
-use crate::member::core::input::DriverInput;
+use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
 use crate::server::StartError;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  raft's Ready -> in memory (`memory`) -> a write in progress (`writes`) -> on disk
-//!                       committed entries -> unapplied -> applied by `core::ready`
+//!                       committed entries -> unapplied -> applied by `step::ready`
 //! ```
 //!
 //! `latency` measures the writes, `compaction` drops old entries, and `replay` applies the log at a start.

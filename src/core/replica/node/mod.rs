@@ -30,7 +30,7 @@ pub(crate) struct RaftNode {
     raw: RawNode<MemLog>,
     state: State,
     /// The store of `state` is empty, because a snapshot of this peer needs its memory; see
-    /// `core::snapshots`.
+    /// `step::snapshots`.
     keys_dropped_for: Option<u64>,
     status: RaftStatus,
     ticks: u64,
@@ -111,7 +111,7 @@ impl RaftNode {
     }
 
     /// The term and the leader that all parts know of. [`Self::raft`] is ahead of this status until
-    /// `core::roles` has told the parts of a change.
+    /// `step::roles` has told the parts of a change.
     pub(crate) fn status(&self) -> &RaftStatus {
         &self.status
     }

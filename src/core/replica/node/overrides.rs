@@ -55,7 +55,7 @@ impl RaftNode {
         self.raw.raft.msgs.pop_if(|last| last.msg_type == MessageType::MsgAppendResponse && !last.reject);
     }
 
-    /// Accepts a snapshot whose sender no longer leads; see `core::snapshots`.
+    /// Accepts a snapshot whose sender no longer leads; see `step::snapshots`.
     pub(crate) fn restore_from_former_leader(&mut self, snapshot: Snapshot) {
         assert!(!self.has_keys(), "only a member without keys has taken no entries in the meantime");
         self.raw.raft.restore(snapshot);

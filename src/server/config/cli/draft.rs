@@ -3,7 +3,7 @@
 
 use super::own_address::{self, OwnAddress};
 use crate::discovery;
-use crate::member::core::short_history::Retention;
+use crate::member::driver::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
 use crate::text::user_input;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Configuration files, and the output of `quorate config`.
 
 use super::{Pairs, run_with_files};
-use crate::member::core::short_history::Retention;
+use crate::member::driver::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, Invocation};
 
 const SAMPLE: &str = include_str!("etcd.conf.yml");

@@ -1,7 +1,6 @@
 //! The work of each heartbeat interval.
 
 use crate::proto::peer::signal::Kind;
-use crate::replica::core::Replica;
 use crate::replica::elections;
 use crate::replica::handover::placement::HandoverReason;
 use crate::replica::handover::{self, Measurements};
@@ -10,6 +9,7 @@ use crate::replica::log::latency::DiskHealth;
 use crate::replica::membership::healing;
 use crate::replica::peers::disk_reports::OwnDisk;
 use crate::replica::replication;
+use crate::replica::step::Replica;
 use raft::StateRole;
 use std::time::Duration;
 

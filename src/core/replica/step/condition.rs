@@ -2,9 +2,9 @@
 
 use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::capacity::LowSpace;
-use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::log::latency::DiskHealth;
+use crate::replica::step::Replica;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

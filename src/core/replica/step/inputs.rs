@@ -3,12 +3,12 @@
 use crate::proto::command::request::Body;
 use crate::proto::command::{Announce, EnableVersion, MigrationStep, Write};
 use crate::proto::peer::SpaceLevel;
-use crate::replica::core::Replica;
 use crate::replica::effects::Token;
 use crate::replica::input::Input;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::{Participation, SplitSign};
 use crate::replica::state::{auth, codec, codec_v3, conf_change};
+use crate::replica::step::Replica;
 use raft::SnapshotStatus;
 use raft::eraftpb::Entry;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod context;
 mod diagnosis;
-pub(crate) mod driver;
+pub(crate) mod event_loop;
 pub(crate) mod input;
 pub(crate) mod published;
 pub(crate) mod publisher;

@@ -1,11 +1,11 @@
 //! Begins and ends the terms in which this member leads, and keeps its status up to date.
 
 use crate::proto::peer::Outlook;
-use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::elections;
 use crate::replica::leader::Leader;
 use crate::replica::log::latency::DiskHealth;
+use crate::replica::step::Replica;
 use raft::StateRole;
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! Applies the verdict of `participation`, which can suspend or stop this member.
 
 use crate::proto::peer::{Recoveries, Report};
-use crate::replica::core::Replica;
 use crate::replica::participation::recovery::{Survey, by_member};
 use crate::replica::participation::recovery_proofs::later_recovery;
 use crate::replica::participation::recovery_watch::Successor;
 use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 use crate::replica::state::members::Roster;
+use crate::replica::step::Replica;
 use crate::replica::survivors::{self, Obstacle, Survivors};
 use raft::StateRole;
 use std::collections::BTreeSet;

@@ -1,10 +1,10 @@
 //! Sends raft's messages, with what the parts add to them.
 
 use crate::replica::borrowed;
-use crate::replica::core::Replica;
 use crate::replica::effects::SnapshotToSend;
 use crate::replica::participation::Participant;
 use crate::replica::requests::read_index::RoundNumbers;
+use crate::replica::step::Replica;
 use raft::eraftpb::{Message, MessageType};
 
 impl Replica {

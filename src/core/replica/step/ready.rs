@@ -1,10 +1,10 @@
 //! Processes raft's `Ready`: writes entries, sends messages, and applies committed entries.
 
-use crate::replica::core::Replica;
 use crate::replica::fatal::FatalError;
 use crate::replica::state::State;
 use crate::replica::state::conf_change::changes_members;
 use crate::replica::state::healed::Healed;
+use crate::replica::step::Replica;
 use raft::StateRole;
 use raft::eraftpb::Entry;
 use std::time::Duration;

@@ -6,10 +6,10 @@
 //! snapshot when that has been built. A restart recovers the dropped keys from the disk. It is needed
 //! only if the snapshot turns out to be invalid, or to come from another history.
 
-use crate::replica::core::Replica;
 use crate::replica::peers::validate::{announces_state, is_valid_snapshot};
 use crate::replica::state::State;
 use crate::replica::state::version::Unreadable;
+use crate::replica::step::Replica;
 use crate::store::Store;
 use raft::StateRole;
 use raft::eraftpb::Message;

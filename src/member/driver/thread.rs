@@ -1,6 +1,6 @@
 //! The core thread. It runs the driver and the connections to the other members.
 
-use super::driver::Driver;
+use super::event_loop::Driver;
 use crate::tls::Listener;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};

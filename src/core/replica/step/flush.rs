@@ -1,12 +1,12 @@
 //! Does the work that the inputs since the last flush have caused, and returns the effects.
 
 use crate::proto::peer::signal::Kind;
-use crate::replica::core::Replica;
 use crate::replica::effects::{Effects, WakeThresholds};
 use crate::replica::fatal::FatalError;
 use crate::replica::leader::Leader;
 use crate::replica::log::compaction;
 use crate::replica::peers::disk_reports::OwnDisk;
+use crate::replica::step::Replica;
 use std::time::Duration;
 
 impl Replica {

@@ -2,8 +2,8 @@
 
 use crate::proto::peer::signal::Kind;
 use crate::proto::peer::{Ping, Pong, Signal};
-use crate::replica::core::Replica;
 use crate::replica::leader::Leader;
+use crate::replica::step::Replica;
 use crate::replica::ttl::early_ack_note::Receiver;
 use std::time::Duration;
 

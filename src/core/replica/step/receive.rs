@@ -3,11 +3,11 @@
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::borrowed;
-use crate::replica::core::Replica;
 use crate::replica::elections;
 use crate::replica::peers::validate::is_valid_message;
 use crate::replica::replication;
 use crate::replica::requests::read_index;
+use crate::replica::step::Replica;
 use crate::store::ClusterTime;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};

@@ -3,19 +3,19 @@
 //! Only the files of this folder can see all parts. They pass inputs to the parts in the right order, and
 //! carry results from one part to another. The rules are in the parts.
 //!
-//! `step` takes an input to `tick`, `receive`, `signals`, `snapshots` or `survey`. `flush` then proposes
+//! `inputs` takes an input to `tick`, `receive`, `signals`, `snapshots` or `survey`. `flush` then proposes
 //! entries, and processes raft's `ready`, whose messages pass through `send`. `roles` tells the parts of a
 //! new leader.
 
 pub(crate) mod condition;
 mod flush;
+mod inputs;
 mod ready;
 mod receive;
 mod roles;
 mod send;
 mod signals;
 pub(crate) mod snapshots;
-mod step;
 mod survey;
 #[cfg(test)]
 mod tests;
