@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Runs the functions `step_NAME` of tests/run and .ci/run, and prints their durations. They set `target`.
 
+# The commit of the last release.
+export PREVIOUS=65faff42
+
 declare -A started
 # A script that a step calls adds its own steps to the same table, below the name of that step.
 is_outermost=${STEP_DURATIONS:+no}
@@ -54,8 +57,21 @@ finish() {
     return $code
 }
 
-# cannot_run REASON: ends a step that lacks a program or a privilege. The suite for releases records the reason.
+# run_each COMMAND...: runs all commands, also after a failure. Then prints the result of each, and fails if one has.
+run_each() {
+    local command began result results=() code=0
+    for command in "$@"; do
+        began=$SECONDS
+        if bash -c "$command"; then result=passed; else result=FAILED code=1; fi
+        results+=("$(printf '%s  %4d min  %s' $result $(((SECONDS - began) / 60)) "$command")")
+    done
+    printf '\n'
+    printf '%s\n' "${results[@]}"
+    return $code
+}
+
+# cannot_run REASON: ends a step that lacks a program or a privilege.
 cannot_run() {
-    echo "not run: $1"
-    exit 77
+    echo "not run: $1" >&2
+    exit 1
 }

@@ -30,8 +30,7 @@ profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 commit=()
 if [ -e .git ]; then
     commit=("QUORATE_EXACT_COMMIT=$(git rev-parse --short=12 HEAD)")
-    # The suite for releases changes its record while it tests the packages.
-    if [ -n "$(git status --porcelain --untracked-files=no -- . :!benches/results/release.md)" ]; then commit[0]+=+; fi
+    if [ -n "$(git status --porcelain --untracked-files=no)" ]; then commit[0]+=+; fi
 fi
 
 fail() {

@@ -2,7 +2,7 @@
 # Finishes a release: checks that everything is prepared, writes the checksums, and creates the tag.
 # CONTRIBUTING.md describes the steps before and after.
 #
-#   deploy/package/release.sh 0.2.0
+#   deploy/package/release.sh VERSION
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -18,8 +18,6 @@ fail() {
 grep -qx "version = \"$version\"" Cargo.toml || fail "Cargo.toml has another version"
 [ -e "tests/recorded/$version.tar.gz" ] || fail "tests/recorded/$version.tar.gz is missing"
 if git rev-parse --quiet --verify "refs/tags/v$version" > /dev/null; then fail "the tag v$version exists"; fi
-# Also fails if the product has changed since a step that must run on the final source.
-python3 -B tests/release/main.py --check || fail "run \`tests/run release\`, and commit its record"
 # The section of this version, up to the next one.
 notes=$(awk -v heading="## $version" 'index($0, "## ") == 1 { found = index($0, heading " ") == 1; next } found' CHANGELOG.md)
 [ -n "$notes" ] || fail "CHANGELOG.md has no section '## $version (DATE)'"

@@ -19,7 +19,7 @@ pub struct Chunk {
     /// Missing if the member had applied further entries.
     #[prost(message, optional, tag = "4")]
     pub confirmation: ::core::option::Option<Confirmation>,
-    /// Not stored. Members of 0.2.0 do not send it.
+    /// Not stored.
     #[prost(message, optional, tag = "5")]
     pub lineage: ::core::option::Option<Lineage>,
 }

@@ -33,7 +33,7 @@ pub struct Version {
     /// The key also ends with these, unless they have lived on.
     #[prost(message, repeated, tag = "5")]
     pub expiring_above: ::prost::alloc::vec::Vec<Directory>,
-    /// The v2 API could see the key. Releases up to 0.8.0 do not say.
+    /// The v2 API could see the key. Plans of releases up to 0.8.0 do not say.
     #[prost(bool, tag = "6")]
     pub in_tree: bool,
 }
@@ -66,7 +66,7 @@ pub struct Page {
     /// When `revision` was written, in milliseconds since 1970; 0 if that is not known.
     #[prost(uint64, tag = "7")]
     pub wall_ms: u64,
-    /// The values of the cluster's `state.Founding`s, oldest first, and its cluster time. Members of 0.8.0 send neither.
+    /// The values of the cluster's `state.Founding`s, oldest first, and its cluster time.
     #[prost(fixed64, repeated, tag = "8")]
     pub foundings: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "9")]
@@ -115,9 +115,9 @@ pub struct StepResult {
     /// For `FAILED`.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
-    /// The key exists, and ends with a lease or a TTL. Members of 0.2.0 do not say.
-    #[prost(bool, optional, tag = "4")]
-    pub has_owner: ::core::option::Option<bool>,
+    /// The key exists, and ends with a lease or a TTL.
+    #[prost(bool, tag = "4")]
+    pub has_owner: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

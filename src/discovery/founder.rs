@@ -11,7 +11,7 @@ pub(super) struct Founder {
     pub(super) name: String,
     /// The value of its registration.
     pub(super) value: String,
-    /// The ID that etcd and 0.8.0 would derive from its URLs. Any machine at this address has the same one.
+    /// The ID that etcd would derive from its URLs. Any machine at this address has the same one.
     pub(super) derived_id: u64,
     /// The ID that its data directory has stored.
     pub(super) stored_id: Option<u64>,
@@ -34,7 +34,7 @@ pub(super) enum Step {
 
 impl Founder {
     /// `room` is `None` if the service has no waiting rooms. Without `takes_stored_ids`, a new registration gets the
-    /// derived ID, as in etcd and 0.8.0.
+    /// derived ID, as in etcd.
     pub(super) fn next_step(
         &mut self,
         registry: &Registry,

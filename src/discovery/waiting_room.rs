@@ -44,7 +44,7 @@ const MACHINES_MAX: usize = 100;
 pub(super) struct Room {
     /// In the order of their arrival.
     pub(super) machines: Vec<Machine>,
-    /// The number of registrations at the last arrival. Machines with etcd or 0.8.0 register without waiting.
+    /// The number of registrations at the last arrival. Machines with etcd register without waiting.
     registered: usize,
     pub(super) is_final: bool,
 }

@@ -196,7 +196,7 @@ impl ClientBuilder {
     /// `false` if all requests must go through a proxy.
     ///
     /// The client skips an announced URL that leads to another cluster, even if that has the same ID, and logs a warning.
-    /// It accepts any cluster at a given endpoint, so it continues there after a restore. An etcd and releases before 0.9.0
+    /// It accepts any cluster at a given endpoint, so it continues there after a restore. Two clusters of etcd
     /// cannot be told apart in this way.
     #[must_use]
     pub fn follow_members(mut self, follow: bool) -> Self {

@@ -98,8 +98,6 @@ fn style_for(stream: &(impl AsFd + IsTerminal)) -> Style {
 }
 
 fn filter(level: &str) -> Result<Targets, String> {
-    // Earlier releases documented this name of the module.
-    let level = level.replace("quorate::http", "quorate::frontend");
     // At its info level, raft-engine logs the duration of each start.
     format!("raft_engine=warn,{level}").parse().map_err(|error| format!("{error}"))
 }

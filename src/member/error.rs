@@ -49,7 +49,7 @@ pub enum BackendError {
     #[error("etcdserver: some members are too old for this request, upgrade them first")]
     UnsupportedByMembers,
     /// The request needs a feature of the new version. The write was not applied.
-    // Released clients compare the whole text.
+    // Clients compare the whole text.
     #[error("etcdserver: this feature is disabled until the upgrade is finished: etcdctl upgrade finish")]
     UpgradeNotFinished,
 }

@@ -168,8 +168,6 @@ pub struct PeerTraffic {
     pub is_calling: bool,
     /// How long the member has been connected without a failure.
     pub connected_for: Duration,
-    /// Whether its program enforces raised alarms; `None` if it has not answered since this member started.
-    pub enforces_alarms: Option<bool>,
     /// Number of acknowledged messages whose latency was measured.
     pub receipts: u64,
     /// Latency of these messages.

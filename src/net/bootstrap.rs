@@ -7,7 +7,7 @@
 //! in the response. If it has another value than the expected one, or none yet, it does not execute the request. The
 //! check is part of each request, because a load balancer or a name can lead elsewhere at any time.
 //!
-//! etcd and releases before 0.9.0 ignore the header, and show nothing.
+//! etcd ignores the header, and shows nothing.
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};

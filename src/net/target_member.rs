@@ -2,8 +2,8 @@
 //!
 //! In the recommended fleet, a client reaches only the daemon of its own machine, and the list of members has the
 //! address of that daemon for each of them. So a command that examines each member sends the header [`MEMBER`]. The
-//! daemon passes the request on through the peer port, and repeats the header in its response. etcd and releases before
-//! 0.7.0 ignore the header, and answer for themselves.
+//! daemon passes the request on through the peer port, and repeats the header in its response. An etcd ignores the
+//! header, and answers for itself.
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};

@@ -445,7 +445,6 @@ async fn open_data(
     Opening { config, purpose, locked, peer_listeners, tls, agent, phase }: Opening<'_>,
     tasks: &mut Tasks<'_>,
 ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
-    let is_restart = matches!(way, Way::Resume | Way::ForceNewCluster);
     let order =
         if let Purpose::Recover(survivors) = &purpose { Some(Order::Command(survivors)) } else { None };
     let (member, data_dir) = match (way, locked) {
@@ -473,11 +472,7 @@ async fn open_data(
     };
 
     #[cfg(feature = "server")]
-    keep_etcd_out(
-        config,
-        &data_dir,
-        is_restart && member.recovered.state.enabled_version < crate::replica::LIMITS_VERSION,
-    );
+    keep_etcd_out(config, &data_dir);
     note_start(config, &data_dir)?;
     Ok((Arc::new(data_dir), member))
 }
@@ -490,8 +485,8 @@ fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
 }
 
 #[cfg(feature = "server")]
-fn keep_etcd_out(config: &Config, dir: &DataDir, may_be_older: bool) {
-    if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir, may_be_older) {
+fn keep_etcd_out(config: &Config, dir: &DataDir) {
+    if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir) {
         tracing::error!(
             "cannot create the file member/snap: {error}. Do not start etcd here; any files of etcd are outdated"
         );

@@ -34,21 +34,15 @@ pub(crate) fn keep_etcd_out(data_dir: &Path) -> Result<(), StorageError> {
 }
 
 /// Moves nothing unless a fence shows that the files are outdated. The member must have its identity.
-///
-/// Releases before 0.2.0 refuse the file `member/snap`. `may_be_older` says that one of them may return.
-pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir, may_be_older: bool) -> Result<(), StorageError> {
+pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir) -> Result<(), StorageError> {
     if !fence::is_fenced(data_dir) {
-        return if may_be_older && dir.note(TAKEOVER_NOTE)?.is_none() {
-            Ok(())
-        } else {
-            keep_etcd_out(data_dir)
-        };
+        return keep_etcd_out(data_dir);
     }
     let set_aside = |path: &Path| rename(path, &files::with_suffix(path, ASIDE_SUFFIX));
     let [wal, snap, database] =
         ["member/wal", "member/snap", fence::ETCD_DATABASE].map(|name| data_dir.join(name));
     let has_own_log = dir.log_path().file_name().is_some_and(|name| wal.join(name).exists());
-    // A mount point cannot move. Release 0.2.0 accepts the placeholder only if the log is gone, or is ours.
+    // A mount point cannot move. The placeholder is written only if the log is gone, or is ours.
     let is_wal_done = has_own_log || !wal.is_dir() || set_aside(&wal).is_ok();
     let is_snap_done = is_wal_done && (!snap.is_dir() || set_aside(&snap).is_ok());
     if !is_snap_done && database.exists() {

@@ -136,12 +136,10 @@ fn change(args: &Args, before: &Limits) -> Option<(String, Option<String>)> {
     }
     let user = args.user.as_ref()?;
     let old = before.rates.iter().find(|old| old.name == *user);
-    // A member of 0.2.0 refuses the names of the newer limits.
-    let removes_newer = args.remove && old.is_some_and(|old| old.byte_rate > 0 || old.leases > 0);
     let numbers = [
         ("rate", args.rate.map(u64::from).or(args.remove.then_some(0))),
-        ("byteRate", args.byte_rate.or(removes_newer.then_some(0))),
-        ("leases", args.leases.or(removes_newer.then_some(0))),
+        ("byteRate", args.byte_rate.or(args.remove.then_some(0))),
+        ("leases", args.leases.or(args.remove.then_some(0))),
     ];
     let given: Vec<String> =
         numbers.iter().filter_map(|(name, number)| Some(format!("{name}={}", (*number)?))).collect();

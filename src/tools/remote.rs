@@ -87,17 +87,6 @@ impl Remote {
         self.endpoint = endpoints.swap_remove(next % endpoints.len());
     }
 
-    /// Continues with the first member that serves another route, or else with the last one.
-    pub(super) async fn prefer_members_with(&mut self, path: &'static str, query: &str) {
-        for _ in 1..self.members() {
-            let probe = Self { path, ..self.clone() };
-            if probe.send(Method::GET, query, Bytes::new(), IDLE_TIMEOUT).await.is_ok() {
-                return;
-            }
-            self.next_member();
-        }
-    }
-
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
         Unserved { endpoint: self.endpoint.clone(), status, reason }
     }
@@ -128,9 +117,7 @@ impl Remote {
                 format!("{message}: this needs {}; see --username", self.rights)
             }
             Some(message) => message.to_owned(),
-            None if status == StatusCode::NOT_FOUND => {
-                "it is an etcd, or an older version of quorate".to_owned()
-            }
+            None if status == StatusCode::NOT_FOUND => "it is an etcd, which lacks this feature".to_owned(),
             None => format!("{status}: {}", String::from_utf8_lossy(&body[..body.len().min(200)]).trim()),
         };
         Err(self.unserved(Some(status), reason))

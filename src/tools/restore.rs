@@ -54,11 +54,11 @@ pub(super) fn run(args: &[String]) -> ExitCode {
         Some(point) => restore_point(file, point, &config, options),
         None => restore_with(file, &config, options),
     };
-    if let Ok(restored) = &restored {
-        warn_about_numbers(restored, options.numbers, &config);
+    if restored.is_ok() {
+        warn_about_numbers(options.numbers, &config);
     }
     match restored {
-        Ok(Restored { cluster_id, nodes, .. }) => show(&format!(
+        Ok(Restored { cluster_id, nodes }) => show(&format!(
             "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. {}\n",
             config.data_dir().display(),
             step_after_restore(&config, if until.is_some() { "archive and point" } else { "file" })
@@ -70,19 +70,14 @@ pub(super) fn run(args: &[String]) -> ExitCode {
     }
 }
 
-fn warn_about_numbers(restored: &Restored, numbers: Numbers, config: &Config) {
+fn warn_about_numbers(numbers: Numbers, config: &Config) {
     if numbers == Numbers::Lowered {
         warn(
             "large revisions and indexes have fallen. Restart all clients, and reset stored fencing tokens \
              (deploy/backup.md)",
         );
-    } else if !restored.has_fixed_step {
+    } else {
         warn(renumbering_warning(config));
-    } else if numbers == Numbers::Above(0) {
-        warn(
-            "this data is from before `upgrade finish`, so its revision rises by a fixed step of a billion. If clients \
-             have used another restored cluster, restore with --above-revision and the last revision of that one",
-        );
     }
     if matches!(numbers, Numbers::Above(number) if number >= 1 << 52) {
         warn("clients in JavaScript round revisions beyond 2^53, and --above-revision is near or above that");

@@ -118,9 +118,6 @@ pub(super) async fn identify(
 
 /// Describes the failure of the first call on a new connection.
 fn no_answer(status: &Status) -> String {
-    if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
-        return "it does not know this protocol; if it runs the first release, upgrade it".to_owned();
-    }
     // A status that a member has sent has no source.
     let hint = if status.source().is_some() { PROXY_HINT } else { "" };
     format!("{}{hint}", status_text(status))

@@ -27,7 +27,10 @@ const DATA_KEY: [&str; 2] = ["quorate-public-key-bin", "quorate-signature-bin"];
 /// The same for the key of the caller's process.
 const PROCESS_KEY: [&str; 2] = ["quorate-process-key-bin", "quorate-process-signature-bin"];
 
-/// How all releases end the refusal of a removed member.
+/// The oldest release that can be a peer, as its major and minor number.
+const OLDEST_PEER: (u32, u32) = (0, 9);
+
+/// The end of the refusal of a removed member.
 pub(crate) const REMOVED: &str = "it was removed from this cluster";
 
 /// The longest version text, in characters.
@@ -110,11 +113,23 @@ pub(super) fn read(
             .ok_or_else(|| Status::unauthenticated(format!("the signature of member {from:x} is wrong")))
     };
     let (incarnation, process) = (signer(DATA_KEY)?, signer(PROCESS_KEY)?);
-    let version = text(metadata, VERSION).chars().take(VERSION_CHARS_MAX).collect();
+    let version: String = text(metadata, VERSION).chars().take(VERSION_CHARS_MAX).collect();
+    check_release(from, &version)?;
     let command_version = u32::try_from(id(metadata, COMMAND_VERSION)?).unwrap_or(u32::MAX);
     let urls = text(metadata, URLS).split(',').filter(|url| !url.is_empty()).take(URLS_MAX);
     let urls = urls.map(str::to_owned).collect();
     Ok(Caller { member: from, incarnation, process, urls, version, command_version })
+}
+
+fn check_release(from: u64, version: &str) -> Result<(), Status> {
+    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
+    if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= OLDEST_PEER {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "member {from:x} runs release {version}, which is too old for a rolling upgrade. Take a backup, stop all \
+         members, and start them with the new binary (deploy/upgrade.md)"
+    )))
 }
 
 /// Returns what the signatures cover. It includes the public key of the process, so that both signatures
@@ -227,6 +242,17 @@ mod tests {
             changed.insert(key, value.parse().unwrap());
             let refused = read(&changed, &here(), CONNECTION).unwrap_err();
             assert_eq!(refused.code(), Code::Unauthenticated, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_release_before_the_last_one_is_refused_with_the_upgrade_step() {
+        for version in ["0.9.0", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+            assert!(check_release(0xa, version).is_ok(), "{version}");
+        }
+        for version in ["0.8.0", "0.1.0", ""] {
+            let refused = check_release(0xa, version).unwrap_err();
+            assert!(is_refusal(&refused) && refused.message().contains("stop all members"), "{refused}");
         }
     }
 

@@ -19,9 +19,6 @@
 //! The transport does not guarantee delivery; raft and the sessions of `replica` resend lost
 //! messages.
 //!
-//! A peer with a program before 0.3.0 accepts only one stream. On a slow link to it, an urgent message can
-//! wait for about 2 MiB of earlier data: a large message, and what HTTP/2 and the kernel have buffered.
-//!
 //! # Verification
 //!
 //! Member ids are public, so a member proves its identity with a key:

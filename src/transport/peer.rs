@@ -229,7 +229,6 @@ impl Peer {
             Ok(member) => member,
             Err(reason) => return ConnectionEnd::failed(reason),
         };
-        self.counters.identified(member.identity.enforces_alarms);
         let connection = lock(&self.outbox).replace_streams();
         let receipts = match self.open_stream(&member, connection, Lane::Data).await {
             Ok(receipts) => receipts,
@@ -292,7 +291,7 @@ impl Peer {
         let mut data = pin!(self.read_receipts(receipts, &member.url));
         let (_second, receipts) = tokio::select! {
             reason = data.as_mut() => return reason,
-            opened = Box::pin(self.open_urgent(member, connection)), if member.identity.accepts_urgent => opened,
+            opened = Box::pin(self.open_urgent(member, connection)) => opened,
         };
         lock(&self.outbox).connect_urgent(connection);
         let urgent = pin!(self.read_receipts(receipts, &member.url));

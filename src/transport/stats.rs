@@ -19,8 +19,6 @@ pub struct PeerStats {
     pub inbound: bool,
     /// The program version that the peer sent with its last connection.
     pub version: Option<String>,
-    /// Whether the program that last answered enforces raised alarms; `None` if none has answered.
-    pub enforces_alarms: Option<bool>,
     /// Why the last connection failed or ended; `None` while connected.
     pub last_error: Option<String>,
     /// Frames sent.
@@ -109,7 +107,6 @@ struct State {
     url: Option<String>,
     inbound: u32,
     version: Option<String>,
-    enforces_alarms: Option<bool>,
     last_error: Option<String>,
     /// The distinct errors since the last connection.
     errors: Vec<String>,
@@ -122,10 +119,6 @@ struct State {
 const ERRORS_MAX: usize = 16;
 
 impl Counters {
-    pub(super) fn identified(&self, enforces_alarms: bool) {
-        lock(&self.state).enforces_alarms = Some(enforces_alarms);
-    }
-
     pub(super) fn connected(&self, url: &str) {
         let mut state = lock(&self.state);
         state.connected_since = Some(SystemTime::now());
@@ -182,7 +175,6 @@ impl Counters {
             url: state.url.clone(),
             inbound: state.inbound > 0,
             version: state.version.clone(),
-            enforces_alarms: state.enforces_alarms,
             last_error: state.last_error.clone(),
             frames_out: load(&self.frames_out),
             bytes_out: load(&self.bytes_out),

@@ -33,8 +33,8 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest response, in bytes. It has space for the recent events of a migration.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The status of a peer, or the reason why there is none. `Ok(None)` means that its release lacks the route.
-pub type StatusAnswer = Result<Option<Bytes>, String>;
+/// The status of a peer, or the reason why there is none.
+pub type StatusAnswer = Result<Bytes, String>;
 
 /// The questions to one peer.
 #[derive(Default)]
@@ -88,9 +88,6 @@ impl Questions {
         let response = send(peer, Request::from_parts(head, body)).await?;
         match target_member::named_in(response.headers()) {
             Some(_) => Ok(response),
-            None if response.status() == StatusCode::NOT_FOUND => {
-                Err("it runs a release before 0.7.0".to_owned())
-            }
             None => Err(refusal(&response)),
         }
     }
@@ -100,10 +97,7 @@ async fn fetch_status(peer: &Verifier) -> StatusAnswer {
     let response =
         send(peer, Request::get(STATUS_PATH).body(Bytes::new()).expect("the path is valid")).await?;
     match response.status() {
-        StatusCode::OK if Status::from_header_map(response.headers()).is_none() => {
-            Ok(Some(response.into_body()))
-        }
-        StatusCode::NOT_FOUND => Ok(None),
+        StatusCode::OK if Status::from_header_map(response.headers()).is_none() => Ok(response.into_body()),
         _ => Err(refusal(&response)),
     }
 }

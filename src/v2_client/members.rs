@@ -28,12 +28,6 @@ impl Client {
         Ok((response.endpoint, members))
     }
 
-    /// Returns the client URLs of the members. Unlike [`Client::members`], this works with etcd 0.4.
-    pub(crate) async fn machines(&self) -> Result<Vec<String>, Error> {
-        let list = self.page("/v2/machines", "").await?;
-        Ok(list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect())
-    }
-
     /// Returns the body of the response to a GET request.
     pub(crate) async fn page(&self, path: &str, query: &str) -> Result<String, Error> {
         let response =

@@ -136,8 +136,7 @@ pub struct CommandVersions {
     pub supported: u32,
     /// The newest version that any member supports.
     pub newest: u32,
-    /// The members that lack it. Older programs name none.
-    #[serde(default)]
+    /// The members that lack it.
     pub outdated: Vec<Member>,
 }
 

@@ -112,7 +112,7 @@ impl Link {
         Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await)
     }
 
-    /// What the member has shown. `None` for an etcd or an older release.
+    /// What the member has shown. `None` for an etcd.
     pub(super) fn bootstrap(&self) -> Option<Bootstrap> {
         self.bootstrap.get().copied()
     }

@@ -89,10 +89,10 @@ class Check:
     # With "tls", "users" or "fleet", it also runs with the option of that name. CI runs only the first mode.
     modes: tuple = ("plain",)
     needs: tuple = ()
-    # Whether only `tests/run release` runs it, and CI does not.
+    # Whether only `tests/run all_checks` runs it, and CI does not.
     slow: bool = False
-    # The release that it gets as `ctx.programs["older"]`. tests/run has the commit of each.
-    older: str | None = None
+    # Whether it needs the previous release, which it gets as `ctx.programs["older"]`.
+    older: bool = False
 
 
 def check(name, **fields):

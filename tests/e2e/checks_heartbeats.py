@@ -18,8 +18,8 @@ NEARLY_FULL_MIB = 20
 TTL = 5
 
 
-def start_machines(fleet, programs, mib=DISK_MIB):
-    machines = [fleet.create(program=program) for program in programs]
+def start_machines(fleet, count, mib=DISK_MIB):
+    machines = [fleet.create() for _ in range(count)]
     for machine in machines:
         give_own_disk(fleet.ctx, machine, mib)
         machine.start()
@@ -95,7 +95,7 @@ class Listing:
         wait_for(lambda: self.all_list(self.live), "only the stopped services expire")
 
 
-def fill_in_stages(ctx, fleet, listing, order, ttls, expires_when_low):
+def fill_in_stages(ctx, fleet, listing, order, ttls):
     """Two disks and then all three fill up, first nearly and then completely."""
     for count in (2, 3):
         for machine in order[:count]:
@@ -103,8 +103,7 @@ def fill_in_stages(ctx, fleet, listing, order, ttls, expires_when_low):
         wait_for(lambda: "WRITESREFUSED" in probe(fleet.leader(), "/health")[1], "the cluster refuses writes")
         listing.stop_service(count)
         listing.verify_for(ttls * TTL)
-        if expires_when_low:
-            listing.wait_for_expiry()
+        listing.wait_for_expiry()
 
         use_up_log(fleet, order[:count])
         listing.stop_service(count + 4)
@@ -119,10 +118,10 @@ def fill_in_stages(ctx, fleet, listing, order, ttls, expires_when_low):
 
 def full_disks(ctx, ttls):
     fleet = SecretFleet(ctx, vote_delay=None)
-    machines = start_machines(fleet, [None] * 3)
+    machines = start_machines(fleet, 3)
     leader = fleet.leader()
     order = [leader, *(machine for machine in machines if machine is not leader)]
-    fill_in_stages(ctx, fleet, Listing(ctx, machines), order, ttls, expires_when_low=True)
+    fill_in_stages(ctx, fleet, Listing(ctx, machines), order, ttls)
 
 
 @check("heartbeats-with-full-disks", timeout=300, modes=("fleet",))
@@ -135,22 +134,11 @@ def full_disks_for_long(ctx):
     full_disks(ctx, ttls=5)
 
 
-@check("upgrade-with-full-disks", timeout=400, modes=("fleet",), slow=True, older="0.8.0")
-def mixed_releases(ctx):
-    """The only disk with space belongs to the old release, which must not become the leader."""
-    fleet = SecretFleet(ctx, vote_delay=None)
-    machines = start_machines(fleet, [None, None, ctx.programs["older"]])
-    if fleet.leader() is machines[2]:
-        quorate(ctx, "ctl", "--endpoints", machines[2].url, "move-leader", fleet.ids(machines[0])[0])
-    wait_for(lambda: fleet.leader() is not machines[2], "the new release leads")
-    fill_in_stages(ctx, fleet, Listing(ctx, machines), machines, 5, expires_when_low=False)
-
-
 @check("heartbeats-of-etcd-with-low-space", modes=("fleet",))
 def lease_of_etcd(ctx):
     """etcd's client gives its lease up after one TTL without an answer."""
     fleet = SecretFleet(ctx, vote_delay=None)
-    machines = start_machines(fleet, [None] * 3, mib=64)
+    machines = start_machines(fleet, 3, mib=64)
     lease = Client(machines[0]).grant(TTL)
     renewals = start(ctx, "lease", *etcdctl_command(ctx, machines[:1]), "lease", "keep-alive", f"{int(lease):x}")
     for machine in machines:
@@ -164,8 +152,8 @@ def lease_of_etcd(ctx):
 def votes_move(ctx):
     """The votes go to standbys with space, and rest while all disks are near their reserve."""
     fleet = SecretFleet(ctx)
-    voters = start_machines(fleet, [None] * 3, mib=64)
-    standbys = start_machines(fleet, [None] * 2, mib=64)
+    voters = start_machines(fleet, 3, mib=64)
+    standbys = start_machines(fleet, 2, mib=64)
     wait_for_reserve(fleet, failures=1, standbys=2)
     leader = fleet.leader()
     kept, other = (voter for voter in voters if voter is not leader)

@@ -148,29 +148,3 @@ def with_users(ctx):
     # A member is no newcomer.
     admitted.kill()
     ctx.wait_healthy([admitted.start()], PATIENCE)
-
-
-@check("upgrade-from-0.3.0-to-healing", timeout=400, slow=True, older="0.3.0")
-def upgraded(ctx):
-    """A machine joins a cluster of 0.3.0. The cluster heals only after its upgrade is finished and the operator has asked for it."""
-    old, new = ctx.programs["older"], ctx.programs["quorate"]
-    fleet = Fleet(ctx, vote_delay=None)
-    founders = fleet.start(3, program=old)
-    fleet.write("/old")
-    old_standby, newcomer = fleet.join(program=old), fleet.join()
-    fleet.expect_keys(["/old"], [newcomer])
-
-    for machine in (*founders, old_standby):
-        machine.stop(PATIENCE)
-        machine.argv[0] = new
-        ctx.wait_healthy([machine.start()], PATIENCE)
-    quorate(ctx, "healing", "on", *endpoints(founders), code=1, says="upgrade finish")
-    wait_for(lambda: ctx.run(new, "ctl", *endpoints(founders), "upgrade", "finish").returncode == 0, "the upgrade is finished")
-    founders[0].stop(PATIENCE)
-    expect(not fleet.settings()["enabled"] and founders[0] in fleet.voters(), "the cluster heals without a command")
-
-    quorate(ctx, "healing", "on", "--vote-delay", "2s", *endpoints(fleet.running))
-    wait_for_reserve(fleet, 1, 1)
-    founders[1].kill()
-    fleet.wait_for_voters()
-    fleet.expect_keys(["/old"], [fleet.join()])

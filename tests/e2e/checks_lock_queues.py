@@ -184,7 +184,7 @@ def leftovers(ctx):
             expect_equal(run.exit_code(), 0, run)
 
 
-@check("upgrade-with-lock-holders", slow=True, older="0.7.0")
+@check("upgrade-with-lock-holders", slow=True, older=True)
 def mixed_releases(ctx):
     [member] = ctx.static_cluster(1)
     pairs = [pair for pair in itertools.product(COMMANDS, COMMANDS) if pair != ("v2 elect", "v2 lock")]

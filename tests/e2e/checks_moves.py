@@ -6,7 +6,6 @@ import shutil
 import gateway
 from checking import BRIDGE, check, expect, expect_equal
 from checks_recover import named_survivor, recover, status, wait_for_status
-from checks_upgrades import PREVIOUS
 from cluster import free_port
 from edition import TOKEN
 from fleet import NEVER, Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
@@ -357,7 +356,7 @@ def waiting_room(ctx):
     expect_one_cluster(fleet, [first, fleet.create().start(), fleet.create().start()])
 
 
-@check("upgrade-while-bootstrapping", timeout=300, older=PREVIOUS)
+@check("upgrade-while-bootstrapping", timeout=300, older=True)
 def mixed_releases(ctx):
     """Either release is the service, and either one arrives first or last."""
     old, new = ctx.programs["older"], ctx.programs["quorate"]
@@ -373,7 +372,7 @@ def mixed_releases(ctx):
                 machine.kill()
 
 
-@check("upgrade-and-back-with-a-token", older=PREVIOUS)
+@check("upgrade-and-back-with-a-token", older=True)
 def upgrade_and_back(ctx):
     """A machine is upgraded while it waits. Later, the older release continues with the IDs that the newer one has stored."""
     fleet = Fleet(ctx)

@@ -8,7 +8,6 @@ import time
 
 from checking import BRIDGE, check, expect, expect_equal
 from checks_secret import FILE, ListFleet
-from checks_upgrades import PREVIOUS
 from cluster import can_write, request
 from driver import Loop, expect_alive
 from fleet import NEVER, Fleet, SecretFleet, names, probe, secret_file, wait_for, wait_for_log, wait_for_reserve, wipe
@@ -417,7 +416,7 @@ def empty_second_cluster(ctx):
     expect_equal(moved_aside(fleet.machines), [], "the data that was moved aside")
 
 
-@check("upgrade-with-a-recovery", timeout=400, slow=True, older=PREVIOUS)
+@check("upgrade-with-a-recovery", timeout=400, slow=True, older=True)
 def before_the_finish(ctx):
     """The quorum is lost in the middle of an upgrade. After the recovery, the previous release can still be put back."""
     old, new = ctx.programs["older"], ctx.programs["quorate"]

@@ -1,12 +1,7 @@
-"""Revisions across an upgrade, a restore and a forced new cluster, and the limit of their history."""
+"""Revisions across a restore and a forced new cluster, and the limit of their history."""
 
 import base64
-import concurrent.futures
-import contextlib
-import http.client
-import itertools
 import json
-import threading
 
 from checking import check, eventually, expect, expect_equal
 from cluster import request
@@ -29,67 +24,6 @@ def pairs(member, revision=0):
     """Returns the revision of the store, and all its keys by name."""
     found = succeed(member, "kv/range", key="AA==", range_end="AA==", revision=revision)
     return int(found["header"]["revision"]), {base64.b64decode(pair["key"]).decode(): pair for pair in found["kvs"]}
-
-
-def write_until(stop, members, written):
-    """Records the index of each acknowledged key. Also removes directories, and lets keys expire."""
-    for number, member in enumerate(itertools.cycle(members)):
-        if stop.wait(0.01):
-            return
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            answer = request("PUT", member.key(f"/kept/{number}"), {"value": f"/kept/{number}"})
-            if answer.status == 201:
-                written[f"/kept/{number}"] = answer.node["modifiedIndex"]
-            request("PUT", member.key(f"/short/{number % 5}/{number}"), {"value": "v", "ttl": 1})
-            if number % 7 == 0:
-                request("DELETE", member.key("/short/0", recursive="true"))
-
-
-@check("upgrade-from-v2-only", timeout=300, slow=True, older="0.1.0")
-def upgrade(ctx):
-    """Under load, all members are upgraded, go back, and are upgraded again. Then v3 serves the old keys."""
-    old, new = ctx.programs["older"], ctx.programs["quorate"]
-    members = ctx.static_cluster(program=old, extra=["--snapshot-count", "40"])
-    stop, written = threading.Event(), {}
-
-    def await_writes():
-        goal = len(written) + 30
-        eventually(lambda: len(written) >= goal, 60, "writes succeed")
-
-    with concurrent.futures.ThreadPoolExecutor() as threads:
-        load = threads.submit(write_until, stop, members, written)
-        try:
-            for program, member in itertools.product((new, old, new), members):
-                await_writes()
-                member.stop()
-                member.argv[0] = program
-                member.start()
-                ctx.wait_healthy(members)
-            await_writes()
-            refused = call(members[0], "kv/put", key=b64("early"))
-            expect(refused.status == 503 and "upgrade finish" in refused.text, f"v3 is off: {refused.text}")
-            before = dict(written)
-            finished = ctx.run(ctx.programs["etcdctl"], "--endpoints", members[0].url, "upgrade", "finish")
-            expect_equal(finished.returncode, 0, f"upgrade finish: {finished.stderr}")
-            await_writes()
-        finally:
-            stop.set()
-        load.result()
-    revision, found = pairs(members[0])
-    for key in written:
-        expect_equal(found[key]["value"], b64(key), f"the value of {key}")
-    for key, index in before.items():
-        expect_equal(int(found[key]["mod_revision"]), index + 1, f"the revision of {key}")
-    for member in members:
-        expect_equal(pairs(member, revision)[1], found, f"the keys at {member.name}")
-    ctx.wait_healthy(members)
-    members[0].stop()
-    members[0].argv[0] = old
-    expect(members[0].start().wait_for_exit(30) != 0, "the old program refuses the new data")
-    members[0].argv[0] = new
-    ctx.wait_healthy([members[0].start()])
-    expect_equal(pairs(members[0], revision)[1], found, "the keys after the refusal")
-    ctx.note(f"{len(written)} keys")
 
 
 def expect_continued(member, revision, found):

@@ -64,14 +64,14 @@ def expect_all_commands_are_listed(ctx):
     expect_equal(sorted(found ^ listed), [], "the commands that must be added to LASTING or BRIEF, or removed there")
 
 
-def twin_sites(ctx, program=None):
+def twin_sites(ctx):
     """Starts two clusters with the same IDs. Both announce the address of the first, and one at which nothing listens."""
     ports = [(free_port(), free_port()) for _ in range(2)]
     # A client takes loopback URLs only from a member that announces the port at which it was asked.
     announced = f"http://127.0.0.1:{ports[0][0]},http://127.0.0.2:{ports[1][0]}"
     flags = ["--name", "site", "--advertise-client-urls", announced, "--initial-advertise-peer-urls", f"http://127.0.0.2:{ports[0][1]}"]
     flags += ["--listen-client-urls", "http://{client}", "--listen-peer-urls", "http://{peer}"]
-    sites = [ctx.member("site", *flags, ports=pair, program=program).start() for pair in ports]
+    sites = [ctx.member("site", *flags, ports=pair).start() for pair in ports]
     ctx.wait_healthy(sites)
     ids = {ctx.http("GET", f"{site.url}/v2/members").headers["X-Etcd-Cluster-Id"] for site in sites}
     expect_equal(len(ids), 1, "the number of cluster IDs")
@@ -281,8 +281,10 @@ class Balancer:
                 connection.shutdown(socket.SHUT_RDWR)
 
 
-def mirror_between_sites(ctx, program):
-    source, destination = twin_sites(ctx, program)
+@check("sites-mirror")
+def mirror_between_sites(ctx):
+    """The destination announces the address of the source. In the end, its balancer also leads there."""
+    source, destination = twin_sites(ctx)
     balancer = Balancer(ctx, destination)
     mirror = launch(ctx, "mirror", source.url, f"ctl make-mirror --prefix /app/ {balancer.url}")
     announcers = {api: launch(ctx, api, balancer.url, f"{api} announce /announced/{api} up --ttl 600") for api in ("ctl", "v2")}
@@ -319,18 +321,6 @@ def mirror_between_sites(ctx, program):
     count(4)
     expect_failure(mirror, IS_SOURCE)
     expect_equal((revision(ctx, source), ctl(ctx, source, "lease", "list")), (first + 4, "found 0 leases\n"), "the source")
-
-
-@check("sites-mirror")
-def mirror_of_this_release(ctx):
-    """The destination announces the address of the source. In the end, its balancer also leads there."""
-    mirror_between_sites(ctx, None)
-
-
-@check("sites-mirror-of-older-clusters", older="0.8.0")
-def mirror_of_older_clusters(ctx):
-    """The same with clusters that show no bootstrap."""
-    mirror_between_sites(ctx, ctx.programs["older"])
 
 
 @check("sites-mirror-of-an-etcd")

@@ -71,13 +71,6 @@ class Relay(http.server.ThreadingHTTPServer):
         ctx.cleanups += [self.server_close, self.shutdown]
 
 
-class OlderMember(http.server.BaseHTTPRequestHandler):
-    """Lacks the routes of 0.3.0, and ends an undo that asks it all the same."""
-
-    def do_GET(self):
-        self.send_error(400 if self.path.startswith("/v2/undo") else 404)
-
-
 @check("undo-preview", timeout=300)
 def preview(ctx):
     """Nothing changes without a confirmation. Then watchers follow, and later changes stay."""
@@ -213,10 +206,6 @@ def owners(ctx):
     client.put("/app/config", "wrong")
     owned = {key: pair for key, pair in client.pairs("/app/").items() if key != "/app/config"}
 
-    older = http.server.HTTPServer(("127.0.0.1", free_port()), OlderMember)
-    threading.Thread(target=older.serve_forever, args=[0.05], daemon=True).start()
-    ctx.cleanups += [older.server_close, older.shutdown]
-    undo("/app/", "--to", revision, "--plan", ctx.dir / "plan", "--endpoints", f"http://127.0.0.1:{older.server_port}", says="4 left alone")
     output = undo("/app/", "--to", revision, "--yes", says=["4 left alone", "restore /app/lock/first: with its lease", "revert  /app/config"])
     expect_equal(sorted(listed(output, "owned")), sorted(owned), "the listed keys")
     pairs = client.pairs("/app/")

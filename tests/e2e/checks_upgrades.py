@@ -10,7 +10,6 @@ from driver import Driver, Loop, Services, expect_alive, read
 from fleet import Fleet, new_token, plain_service, wait_for
 from operating import PATIENCE, endpoints, quorate
 
-PREVIOUS = "0.9.0"
 MACHINES, PLACES = 7, 5
 # In seconds. It includes the restart of a daemon, and the time until etcd's client connects again.
 TTL = 30
@@ -98,12 +97,12 @@ def expect_no_way_back(driver, member):
     driver.install(member, driver.ctx.programs["quorate"])
 
 
-@check("upgrade-in-place", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
+@check("upgrade-in-place", timeout=900, needs=[PROCESSOR], slow=True, older=True)
 def in_place(ctx):
     upgrade(ctx, Driver.install, [Services.our_watch, Services.etcd_watch])
 
 
-@check("upgrade-with-new-machines", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
+@check("upgrade-with-new-machines", timeout=900, needs=[PROCESSOR], slow=True, older=True)
 def with_new_machines(ctx):
     """Every second machine ends with SIGKILL. It ends after the start of its successor, but on the way back before that."""
     kills = itertools.cycle((True, False))

@@ -30,7 +30,7 @@ from tls import Certificates
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", metavar="PATH", help="the server")
-    parser.add_argument("--older", metavar="DIR", help="has older releases as VERSION/quorate, for the checks of upgrades")
+    parser.add_argument("--older", metavar="PROGRAM", help="the previous release, for the checks of upgrades")
     parser.add_argument("--etcdctl", metavar="PATH", help="our etcdctl")
     parser.add_argument("--real-etcd", metavar="PATH", default="etcd", help="a real etcd (default: the one in the PATH)")
     parser.add_argument("--real-etcdctl", metavar="PATH", default="/usr/bin/etcdctl", help="default: %(default)s")
@@ -69,8 +69,8 @@ def program(path, wanted=True):
     return os.path.abspath(found) if found else None
 
 
-def older_program(check, arguments):
-    return check.older and arguments.older and program(f"{arguments.older}/{check.older}/quorate", wanted=False)
+def older_program(arguments):
+    return arguments.older and program(arguments.older, wanted=False)
 
 
 def too_long(_signal, _frame):
@@ -80,7 +80,7 @@ def too_long(_signal, _frame):
 def run_one(name, check, context, programs, arguments):
     """Runs a check with its own members. Returns whether it passed."""
     started = time.monotonic()
-    ctx = context(programs | {"older": older_program(check, arguments)}, arguments.target, arguments.scratch)
+    ctx = context(programs | {"older": older_program(arguments)}, arguments.target, arguments.scratch)
     signal.alarm(check.timeout)
     try:
         check.function(ctx)
@@ -142,9 +142,9 @@ def select(arguments):
 
 def reason_to_leave_out(check, arguments):
     if check.slow and arguments.short:
-        return "only `tests/run release` runs it"
-    if check.older and not older_program(check, arguments):
-        return f"it needs {check.older}/quorate in the directory of --older"
+        return "only `tests/run all_checks` runs it"
+    if check.older and not older_program(arguments):
+        return "it needs the previous release as --older, which `tests/run older` builds"
     if check.name == "etcdctl-ours" and arguments.target == "etcd" and not arguments.etcdctl:
         return "it needs --etcdctl"
     return None

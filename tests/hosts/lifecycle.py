@@ -149,12 +149,10 @@ def upgrade(site):
     site.wait_healthy(hosts)
     units = ["quorate-dns", "quorate-archive"]
     host.run(f"systemctl enable --now {' '.join(units)}")
-    # The package of 0.5.0 lacks these units.
-    if host.path("/usr/lib/systemd/system/quorate-announce@.service").exists():
-        units += ["quorate-announce@web", "quorate-follow@web"]
-        announce(host, is_patient=True)
-        follow(host)
-        host.wait_until("curl --silent --fail http://127.0.0.1:8000/")
+    units += ["quorate-announce@web", "quorate-follow@web"]
+    announce(host, is_patient=True)
+    follow(host)
+    host.wait_until("curl --silent --fail http://127.0.0.1:8000/")
     since = revision(host)
 
     def runs_old_program(unit):

@@ -1,4 +1,4 @@
-// Many keys in one directory. `tests/run release` sets KEYS to a million.
+// Many keys in one directory. `tests/run million` sets KEYS to a million.
 
 import assert from "node:assert/strict";
 import { connect } from "node:net";

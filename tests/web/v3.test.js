@@ -1,9 +1,6 @@
 // The view of the v3 API: flat keys, leases and the history.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { renameSync } from "node:fs";
-import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { escapeBytes, percentEncode, unescapeBytes } from "../../src/frontend/admin/web/page/v3/bytes.js";
 import { accessibilityProblems, openForTest, startBrowser } from "./browser.js";
@@ -210,21 +207,6 @@ test("without v2, the page shows all keys through v3", async (context) => {
   await expectRows(page, ["/registry/pods/a", "flat"]);
   const views = page.getByRole("navigation", { name: "Views" }).getByRole("link");
   assert.deepEqual(await views.allTextContents(), ["Cluster", "v3", "Help"]);
-});
-
-test("the page says that v3 is off until an upgrade is finished", async (context) => {
-  const cluster = await Cluster.start(1, ["-force-new-cluster"], { running: 0 });
-  context.after(() => cluster.stop());
-  const [member] = cluster.members;
-  const archive = new URL("../recorded/clusters/bbf44a1.tar.gz", import.meta.url).pathname;
-  execFileSync("tar", ["--extract", "--gzip", "--file", archive, "--directory", cluster.dir]);
-  renameSync(join(cluster.dir, "data/m0"), join(cluster.dir, member.name));
-  await cluster.restart(member);
-  const page = await open(context, `${member.url}/#/v3`);
-  await page.getByRole("status").filter({ hasText: "quorate ctl upgrade finish" }).waitFor();
-  assert.equal((await fetch(`${member.url}/debug/v3/keys`)).status, 503);
-  await fetch(`${member.url}/v2/upgrade`, { method: "POST" });
-  await until(async () => (await fetch(`${member.url}/debug/v3/keys`)).ok);
 });
 
 test("the page shows v3 while a founder is missing, and otherwise says why there is none", async (context) => {

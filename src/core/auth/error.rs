@@ -52,12 +52,6 @@ pub enum AuthError {
     PasswordLength,
     #[error("auth: the users and roles together are too large: they may have {} MiB", BYTES_MAX >> 20)]
     TooLarge,
-    #[error(
-        "auth: the users and roles together are too large: they may have {} MiB until the upgrade is finished: \
-         quorate ctl upgrade finish",
-        LOGGED_BYTES_MAX >> 20
-    )]
-    TooLargeBeforeUpgrade,
     #[error("auth: the user or role is too large: each may have {} MiB", LOGGED_BYTES_MAX >> 20)]
     EntryTooLarge,
 }

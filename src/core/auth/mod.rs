@@ -120,17 +120,6 @@ impl Auth {
         Ok((next, result))
     }
 
-    /// Checks the result of [`Self::changed`] for a cluster that logs all users and roles with each change.
-    ///
-    /// # Errors
-    /// They have grown too large for that.
-    pub fn check_before_upgrade(&self, next: &Self) -> Result<(), AuthError> {
-        if next.bytes() > LOGGED_BYTES_MAX.max(self.bytes()) {
-            return Err(AuthError::TooLargeBeforeUpgrade);
-        }
-        Ok(())
-    }
-
     fn bytes(&self) -> usize {
         self.users.bytes() + self.roles.bytes()
     }

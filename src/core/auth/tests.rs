@@ -123,17 +123,14 @@ fn a_change_has_the_next_revision_and_a_limited_size() {
 
     let mut full = auth;
     for number in 0..16 {
-        let next = add(&full, &number.to_string(), LOGGED_BYTES_MAX - 1000).unwrap();
-        assert_eq!(full.check_before_upgrade(&next).is_ok(), number == 0);
-        full = next;
+        full = add(&full, &number.to_string(), LOGGED_BYTES_MAX - 1000).unwrap();
     }
     assert_eq!(add(&full, "last", 16_000), Err(AuthError::TooLarge));
 
     // An import is not limited.
     full.create_role("imported", permissions(&[&"x".repeat(2 * LOGGED_BYTES_MAX), "/a"], &[])).unwrap();
     let revoke = permissions(&["/a"], &[]);
-    let (next, _) = full.changed(|auth| auth.update_role("imported", None, Some(&revoke))).unwrap();
-    assert_eq!(full.check_before_upgrade(&next), Ok(()));
+    assert!(full.changed(|auth| auth.update_role("imported", None, Some(&revoke))).is_ok());
 }
 
 #[test]

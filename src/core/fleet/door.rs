@@ -5,8 +5,7 @@
 
 use super::protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 use crate::replica::{
-    ChangeError, Healing, LIST_VERSION, Lineage, MemberChange, MemberInfo, Newcomer, Outlook, Safety,
-    gives_way,
+    ChangeError, Healing, Lineage, MemberChange, MemberInfo, Newcomer, Outlook, Safety, gives_way,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,8 +146,8 @@ impl Door<'_> {
             incarnation: request.incarnation,
             declines_vote: request.declines_vote,
             is_certified: self.is_certified,
-            // Only the secret shows that a machine may claim this. Older programs must find no new field in the log.
-            is_on_list: request.is_on_list && self.is_certified && self.enabled_version >= LIST_VERSION,
+            // Only the secret shows that a machine may claim this.
+            is_on_list: request.is_on_list && self.is_certified,
         }
     }
 

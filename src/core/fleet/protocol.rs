@@ -1,7 +1,6 @@
 //! The question of a machine on the peer port, and the answer of a member. Both travel as JSON.
 //!
-//! A repeated question changes nothing, because the machine chooses its id. The fields with a default are
-//! missing in programs before 0.5.0.
+//! A repeated question changes nothing, because the machine chooses its id.
 
 use crate::replica::{Lineage, MemberInfo, Safety};
 use serde::{Deserialize, Serialize};
@@ -31,25 +30,18 @@ pub struct JoinRequest {
     /// If not, the machine only takes a place that waits for it.
     pub may_be_standby: bool,
     /// Empty if the machine names none.
-    #[serde(default)]
     pub zone: String,
     /// The machine needs an entry for its probation, so the question goes into the log even if the cluster is full.
-    #[serde(default)]
     pub needs_entry: bool,
     /// The machine only checks that the member is there. That answers at once, and admits nobody.
-    #[serde(default)]
     pub only_checks: bool,
-    /// The history of its data. Empty without data, and before 0.7.0.
-    #[serde(default)]
+    /// The history of its data. Empty without data.
     pub lineage: Lineage,
     /// The machine leads a cluster, and looks for a second one.
-    #[serde(default)]
     pub leads: bool,
     /// The machine is on its list of the founders, so it gets a place even in a full cluster.
-    #[serde(default)]
     pub is_on_list: bool,
-    /// The ID that a machine without data has if it is derived from its peer URLs. 0 before 0.9.0.
-    #[serde(default)]
+    /// The ID that a machine without data has if it is derived from its peer URLs.
     pub derived_id: u64,
 }
 
@@ -65,25 +57,15 @@ pub struct JoinAnswer {
     /// Its decision.
     pub verdict: Verdict,
     /// The member would not pass a health check.
-    #[serde(default)]
     pub is_unwell: bool,
     /// The cluster would probably admit the machine now.
-    #[serde(default)]
     pub offers_place: bool,
-    /// Whether forwarders may pass clients without TLS to its peer port. Missing before 0.7.0.
-    #[serde(default)]
+    /// Whether forwarders may pass clients without TLS to its peer port.
     pub accepts_tunnels: bool,
     /// The last entry that the member has applied.
-    #[serde(default)]
     pub applied: u64,
     /// The report of the leader for a probation. `None` if there is nothing to wait for.
-    #[serde(default = "missing_report")]
     pub safety: Option<Safety>,
-}
-
-#[expect(clippy::unnecessary_wraps, reason = "it has the type of its field")]
-fn missing_report() -> Option<Safety> {
-    Some(Safety::UNKNOWN)
 }
 
 /// A member in an answer.
@@ -97,8 +79,7 @@ pub struct AnsweredMember {
     pub peer_urls: Vec<String>,
     /// Empty if the member stops, or is silent.
     pub client_urls: Vec<String>,
-    /// Whether it has announced a data directory. Missing before 0.6.0.
-    #[serde(default)]
+    /// Whether it has announced a data directory.
     pub has_run: bool,
 }
 

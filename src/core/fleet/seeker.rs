@@ -119,16 +119,17 @@ impl Seeker {
                 self.on_silence(known, now, [reasons, failure.reasons].concat())
             }
             (Event::Unanswered(failure), Awaited::Place)
-                if known.only_joins && !(failure.older.is_empty() && failure.refusing.is_empty()) =>
+                if known.only_joins
+                    && !(failure.without_healing.is_empty() && failure.refusing.is_empty()) =>
             {
                 Action::Quit(Refusal::NotOffered(failure.reasons.join("; ")))
             }
-            (Event::Unanswered(NoAnswer { reasons, older, .. }), Awaited::Place) => {
+            (Event::Unanswered(NoAnswer { reasons, without_healing: urls, .. }), Awaited::Place) => {
                 match known.request.cluster {
                     // That way proves nothing, so the id of the cluster must be known.
-                    Some(cluster) if !older.is_empty() => {
+                    Some(cluster) if !urls.is_empty() => {
                         self.awaited = Awaited::ClientPort(reasons);
-                        Action::JoinThroughClientPort { cluster, urls: older, needs_certificate: false }
+                        Action::JoinThroughClientPort { cluster, urls, needs_certificate: false }
                     }
                     _ => self.on_silence(known, now, reasons),
                 }

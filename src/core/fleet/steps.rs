@@ -111,8 +111,8 @@ pub enum Event {
 pub struct NoAnswer {
     /// One text for each address.
     pub reasons: Vec<String>,
-    /// The peer URLs of members that do not offer the protocol.
-    pub older: Vec<String>,
+    /// The peer URLs of members that admit no machine at their peer port, because their cluster does not heal itself.
+    pub without_healing: Vec<String>,
     /// The peer URLs of members that refuse the question, as if they had another token.
     pub refusing: Vec<String>,
     /// The peer URLs of machines that say that they have no cluster, and would found the same one.

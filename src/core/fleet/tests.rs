@@ -102,7 +102,9 @@ fn event(word: &str) -> Event {
         "running" => owned(CLUSTER, "own", Some("a")),
         "foreign" => owned(8, "x", Some("x")),
         "silent" => Event::Unanswered(NoAnswer::default()),
-        "older" => Event::Unanswered(NoAnswer { older: vec!["a".into()], ..NoAnswer::default() }),
+        "unhealing" => {
+            Event::Unanswered(NoAnswer { without_healing: vec!["a".into()], ..NoAnswer::default() })
+        }
         "refusing" => Event::Unanswered(NoAnswer { refusing: vec!["a".into()], ..NoAnswer::default() }),
         "b-differs" => Event::Unanswered(NoAnswer {
             reasons: vec!["a: it has no cluster yet".into(), "b: it has another list".into()],
@@ -216,7 +218,7 @@ fn each_case_leads_to_its_role() {
         ("existing a:admitted", "Join"),
         ("existing a:wait", "Pause"),
         ("existing a:young", "NotOffered"),
-        ("existing older", "NotOffered"),
+        ("existing unhealing", "NotOffered"),
         ("existing refusing", "NotOffered"),
         ("further refusing", "Pause"),
         ("further a-b-empty", "Pause"),
@@ -225,8 +227,8 @@ fn each_case_leads_to_its_role() {
         ("empty running", "Ask a"),
         ("empty running a:admitted", "Join"),
         ("peers missing a:admitted", "Join"),
-        ("empty running older", "JoinThroughClientPort"),
-        ("peers missing older", "Pause"),
+        ("empty running unhealing", "JoinThroughClientPort"),
+        ("peers missing unhealing", "Pause"),
         ("empty running a:users silent", "Refused"),
         ("empty running a:closed", "Refused"),
         ("embedded running a:full", "Full"),

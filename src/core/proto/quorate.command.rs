@@ -867,7 +867,7 @@ pub enum HealingReason {
     Expired = 8,
     Superseded = 9,
     Full = 10,
-    /// A reason only selects a log message, so programs before 0.9.0 apply the change in the same way.
+    /// A reason only selects a log message.
     LowSpace = 11,
 }
 impl HealingReason {

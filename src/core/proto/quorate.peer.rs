@@ -57,10 +57,9 @@ pub struct Identity {
     /// this answer.
     #[prost(string, repeated, tag = "8")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether the program enforces raised alarms when it is the leader.
+    /// Both are always true. 0.9.0 needs them.
     #[prost(bool, tag = "9")]
     pub enforces_alarms: bool,
-    /// Whether the program accepts a second `Exchange`, for urgent messages.
     #[prost(bool, tag = "10")]
     pub accepts_urgent: bool,
 }
@@ -91,11 +90,7 @@ pub struct Report {
     /// histories that have the same terms.
     #[prost(fixed64, tag = "8")]
     pub entry_hash: u64,
-    /// The member drops its state if a snapshot needs that memory. Otherwise it needs a lower quota.
-    #[prost(bool, tag = "9")]
-    pub drops_old_state: bool,
-    /// The member has had no leader since its start, or since it found that none can be elected. Programs before
-    /// 0.7.0 never say so.
+    /// The member has had no leader since its start, or since it found that none can be elected.
     #[prost(bool, tag = "10")]
     pub is_stranded: bool,
     /// The member neither votes nor campaigns.
@@ -114,7 +109,7 @@ pub struct Recoveries {
     /// The ids of recoveries whose old cluster has turned out to run.
     #[prost(fixed64, repeated, tag = "2")]
     pub disputed: ::prost::alloc::vec::Vec<u64>,
-    /// The recoveries from which this member's cluster descends. Programs before 0.8.0 ignore them.
+    /// The recoveries from which this member's cluster descends.
     #[prost(message, repeated, tag = "3")]
     pub proofs: ::prost::alloc::vec::Vec<RecoveryProof>,
 }
@@ -195,7 +190,7 @@ pub struct Frame {
     /// If not 0, the receiver returns a `Receipt` with the same number.
     #[prost(uint64, tag = "4")]
     pub probe: u64,
-    /// Processed after the other fields. Programs before 0.3.0 ignore them.
+    /// Processed after the other fields.
     #[prost(message, repeated, tag = "5")]
     pub signals: ::prost::alloc::vec::Vec<Signal>,
 }
@@ -251,10 +246,10 @@ pub struct Ping {
     #[prost(bool, tag = "7")]
     pub data_stalls: bool,
     /// `Pong.session` in the receiver's last answer, or 0. It proves that this ping was sent after the
-    /// start of that process. Programs before 0.8.0 omit it.
+    /// start of that process.
     #[prost(fixed64, optional, tag = "8")]
     pub receiver_session: ::core::option::Option<u64>,
-    /// Programs before 0.9.0 omit it. They also refuse renewals while their leader refuses writes for lack of disk space.
+    /// This and the previous field are always present. 0.9.0 tells that from a value of 0.
     #[prost(enumeration = "SpaceLevel", optional, tag = "9")]
     pub space_level: ::core::option::Option<i32>,
 }
@@ -273,7 +268,7 @@ pub struct Pong {
     /// `Ping.leads_term`, if the sender has that term on disk and has noted `open_early_acks`; otherwise 0.
     #[prost(uint64, tag = "2")]
     pub noted_term: u64,
-    /// Identifies the sender's process; 0 for programs before 0.8.0.
+    /// Identifies the sender's process.
     #[prost(fixed64, tag = "3")]
     pub session: u64,
 }
@@ -351,10 +346,9 @@ pub struct LeaderStatus {
     /// The strictest alarm that an operator has raised. 0: none; 1: NOSPACE; 2: CORRUPT.
     #[prost(int32, tag = "16")]
     pub raised_alarm: i32,
-    /// Missing if the leader runs a program before 0.4.0.
     #[prost(message, optional, tag = "17")]
     pub reserve: ::core::option::Option<Reserve>,
-    /// Missing while self-healing is off, or if the leader runs a program before 0.5.0.
+    /// Missing while self-healing is off.
     #[prost(message, optional, tag = "18")]
     pub outlook: ::core::option::Option<Outlook>,
 }
@@ -387,7 +381,7 @@ pub struct Safety {
     /// The voter that is silent, stops or stores nothing; 0 if there is none.
     #[prost(fixed64, tag = "3")]
     pub awaited_voter: u64,
-    /// The term of the leader that has measured this. Only 0.5.0 reads it.
+    /// The term of the leader that has measured this. Nothing reads it, but 0.9.0 needs it in the JSON of a join answer.
     #[prost(uint64, tag = "4")]
     pub term: u64,
 }

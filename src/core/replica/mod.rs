@@ -89,18 +89,15 @@ pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub use state::archived::{clocks_of, without_passwords};
 pub use state::auth::encode as auth_record;
 pub use state::healed::Healed;
-pub(crate) use state::healing::LIST_VERSION;
-pub use state::healing::{HEALING_VERSION, Healing};
-pub use state::limits::{LIMITS_MAX, LIMITS_VERSION, TenantLimits, UserLimit};
-pub use state::lineage::{FOUNDINGS_VERSION, Lineage};
+pub use state::healing::Healing;
+pub use state::limits::{LIMITS_MAX, TenantLimits, UserLimit};
+pub use state::lineage::Lineage;
 pub use state::members::MEMBERS_MAX;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
 pub use state::records::{membership as membership_record, node_pages};
 pub use state::records_v3::head as v3_head;
 pub use state::v3::V3_VERSION;
-pub use state::version::{
-    AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
-};
+pub use state::version::{BASELINE_VERSION, COMMAND_VERSION, CommandVersions, Unreadable};
 pub use step::Replica;
 pub use step::condition::Condition;
 pub use step::snapshots::DroppedKeys;

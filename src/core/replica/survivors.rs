@@ -46,9 +46,7 @@ pub enum Obstacle {
     #[error("this member has a leader, or has just had one, so there is nothing to recover")]
     HasLeader,
     /// Another member is not stranded.
-    #[error(
-        "{0} has a leader, has just had one, or runs a release before 0.7.0. If its data is not wanted, stop it"
-    )]
+    #[error("{0} has a leader, or has just had one. If its data is not wanted, stop it")]
     OtherHasLeader(String),
     /// The members that answer need no recovery.
     #[error("the members that answer are a quorum. If they elect no leader, stop the one that is broken")]

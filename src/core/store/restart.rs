@@ -11,7 +11,7 @@ use super::state_machine::Store;
 use super::time::ClusterTime;
 
 impl Store {
-    /// Sets whether the next v2 writes remember their TTL. Older programs cannot store it.
+    /// Sets whether the next v2 writes remember their TTL. Logs before command version 6 are applied without that.
     pub fn remember_ttls(&mut self, remembers: bool) {
         self.remembers_ttls = remembers;
     }

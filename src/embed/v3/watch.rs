@@ -218,7 +218,7 @@ impl Source {
 /// watch. The watch of an embedded member ends with [`Error::Unavailable`] when the member stops.
 ///
 /// The watch also ends with [`Error::EventsLost`] if the cluster's revision has gone back, or if the cluster was restored
-/// or bootstrapped again. With an etcd or a release before 0.9.0, it cannot tell if another cluster has reached the
+/// or bootstrapped again. With an etcd, it cannot tell if another cluster has reached the
 /// same revision meanwhile. A [view](Client::follow) can.
 pub struct Watch {
     /// Events, and the revision up to which they are complete.

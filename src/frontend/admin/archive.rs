@@ -9,7 +9,6 @@ use crate::frontend::shared::gate;
 use crate::member::handle::LogError;
 use crate::member::{BackendError, Consistency};
 use crate::proto::archive::Position;
-use crate::replica::LIMITS_VERSION;
 use crate::transfer::backup::BackupStream;
 use crate::transfer::tokens::Tokens;
 use hyper::StatusCode;
@@ -29,10 +28,6 @@ async fn serve(app: &App, query: Option<&str>, caller: &Caller) -> Result<Respon
         let text =
             format!("it is in cluster {own:x}, but the archive is of {other:x}; use another directory");
         return Err(Failure::new(StatusCode::CONFLICT, text));
-    }
-    // Older entries have no wall clock.
-    if summary.enabled_version < LIMITS_VERSION {
-        return Err(BackendError::UpgradeNotFinished.into());
     }
     if summary.migration.as_ref().is_some_and(|migration| !migration.is_finished()) {
         return Err(Refusal::Migrating.into());

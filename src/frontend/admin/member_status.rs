@@ -37,7 +37,6 @@ pub(crate) async fn handle(app: &App, query: Option<&str>, caller: Caller) -> Re
 }
 
 async fn find_document(app: &App, query: Option<&str>, caller: &Caller) -> Result<Bytes, Failure> {
-    // Released versions ignore the query, so other parameters are no error.
     let parameter = |name| query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix(name));
     let named = parameter("member=");
     let id = named.map(|id| u64::from_str_radix(id, 16)).transpose();
@@ -46,15 +45,9 @@ async fn find_document(app: &App, query: Option<&str>, caller: &Caller) -> Resul
         let caller = (parameter("caller=") == Some("true")).then(|| CallerStatus::new(app, caller));
         return Ok(document_for(app, caller.flatten()));
     };
-    match app.member.status_of(id).await {
-        Ok(Some(document)) => Ok(document),
-        Ok(None) => {
-            Err(Failure::new(StatusCode::NOT_IMPLEMENTED, format!("member {id:x} runs an older release")))
-        }
-        Err(reason) => {
-            Err(Failure::new(StatusCode::BAD_GATEWAY, format!("cannot ask member {id:x}: {reason}")))
-        }
-    }
+    let unreachable =
+        |reason| Failure::new(StatusCode::BAD_GATEWAY, format!("cannot ask member {id:x}: {reason}"));
+    app.member.status_of(id).await.map_err(unreachable)
 }
 
 /// The status of this member. It uses only what the member knows, so it never waits.

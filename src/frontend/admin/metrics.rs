@@ -131,7 +131,7 @@ fn member(metrics: &mut Metrics, app: &App) {
         "Whether the cluster keeps its quorum if this member stops.",
         status.can_stop.into(),
     );
-    // A leader of an older release does not say.
+    // A follower has no figure until the first report of its leader.
     if let Some(reserve) =
         status.reserve.or((status.leader == 0 && forwards_well.is_none()).then(Reserve::default))
     {

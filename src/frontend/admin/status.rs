@@ -26,8 +26,7 @@ const V3_AGENTS: [&str; 2] = ["Patroni/", "LuaSocket"];
 pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
     let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
     let needs_v3 = V3_AGENTS.iter().any(|name| agent.starts_with(name.as_bytes()));
-    // The version is 0 while this member starts.
-    let is_for_agent = needs_v3 && cfg!(feature = "v3") && app.member.summary().enabled_version != 1;
+    let is_for_agent = needs_v3 && cfg!(feature = "v3");
     let says_v3 = is_for_agent || app.config.report_v3 || !app.config.enable_v2;
     let EtcdVersion { server, cluster } = if says_v3 { app.config.v3_version() } else { EtcdVersion::V2 };
     let storage =

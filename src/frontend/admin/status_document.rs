@@ -1,4 +1,4 @@
-//! The document of `/v2/status`, which a member writes and `quorate status` reads. Older members lack some fields.
+//! The document of `/v2/status`, which a member writes and `quorate status` reads.
 //!
 //! Numbers of requests count since the process started, and only those to this member. Times are in
 //! seconds. IDs are hexadecimal, as in `/v2/members`.

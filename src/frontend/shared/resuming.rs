@@ -21,16 +21,9 @@ const OWN: &str = "quorate/";
 /// etcd's client for Go, the Node package etcd3, and our own clients.
 const RESUMING_AGENTS: [&str; 3] = [GO, "grpc-node-js/", OWN];
 
-/// Whether the library of a client opens a stream of keep-alives again that ends as unavailable.
-pub(crate) fn resumes_keep_alives(headers: &HeaderMap) -> bool {
+/// Whether the library of a client opens a watch or a stream of keep-alives again that ends as unavailable.
+pub(crate) fn resumes_streams(headers: &HeaderMap) -> bool {
     has_agent(headers, &RESUMING_AGENTS)
-}
-
-/// The same for a watch.
-pub(crate) fn resumes_watches(headers: &HeaderMap) -> bool {
-    // This client logs in for each new stream. It ends all its watches if that fails at a member of 0.5.0 or earlier.
-    let is_go_with_password = is_go_client(headers) && headers.contains_key("token");
-    resumes_keep_alives(headers) && !is_go_with_password
 }
 
 /// Whether the client uses gRPC for Go, as etcd's client does.
@@ -86,19 +79,15 @@ pub(crate) async fn await_revision(app: &App, seen: i64) {
 #[cfg(test)]
 #[test]
 fn only_libraries_that_resume_are_sent_away() {
-    for (agent, has_token, expected) in [
-        ("kube-apiserver grpc-go/1.75.0", false, (true, true)),
-        ("grpc-go/1.75.0", true, (false, true)),
-        ("grpc-node-js/1.14.0", true, (true, true)),
-        ("grpc-java-netty/1.70.0", false, (false, false)),
-        ("grpc-python/1.70.0 grpc-c/45.0.0 (linux; chttp2)", false, (false, false)),
-        ("tonic/0.14.0", false, (false, false)),
-        ("Go-http-client/1.1", false, (false, false)),
+    for (agent, expected) in [
+        ("kube-apiserver grpc-go/1.75.0", true),
+        ("grpc-node-js/1.14.0", true),
+        ("grpc-java-netty/1.70.0", false),
+        ("grpc-python/1.70.0 grpc-c/45.0.0 (linux; chttp2)", false),
+        ("tonic/0.14.0", false),
+        ("Go-http-client/1.1", false),
     ] {
-        let mut headers = HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]);
-        if has_token {
-            headers.insert("token", 1.into());
-        }
-        assert_eq!((resumes_watches(&headers), resumes_keep_alives(&headers)), expected, "{agent}");
+        let headers = HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]);
+        assert_eq!(resumes_streams(&headers), expected, "{agent}");
     }
 }

@@ -278,7 +278,6 @@ fn status(error: &AuthError) -> StatusCode {
         | AuthError::RoleUnchanged
         | AuthError::PasswordLength
         | AuthError::TooLarge
-        | AuthError::TooLargeBeforeUpgrade
         | AuthError::EntryTooLarge => StatusCode::BAD_REQUEST,
     }
 }

@@ -154,7 +154,7 @@ impl Call {
             // Renewals are frequent, and change no key.
             let user = permit.user().filter(|_| !matches!(command, Command::KeepAlive(_)));
             let write = Write {
-                user: self.app.member.name_for_log(user),
+                user: bytes::Bytes::copy_from_slice(user.unwrap_or_default().as_bytes()),
                 auth_revision: Some(permit.auth_revision()),
                 writable: rights.map(lease_rights::for_log),
                 ..Write::new(command.clone())

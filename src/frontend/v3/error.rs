@@ -13,12 +13,6 @@ pub(crate) type Result<T> = std::result::Result<T, Status>;
 /// The end of each error that occurs after a write was applied.
 const APPLIED: &str = "; the request was applied";
 
-/// The texts of [`Error::NotStarted`] in older releases.
-const EARLIER_NOT_STARTED: [&str; 2] = [
-    "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish",
-    "etcdserver: the v3 API is off until all members have started and any upgrade or migration is finished: etcdctl upgrade finish",
-];
-
 /// An error with the prefix that all errors of etcd have.
 pub(super) fn etcd(code: Code, text: &str) -> Status {
     Status::new(code, format!("etcdserver: {text}"))
@@ -62,8 +56,7 @@ pub(crate) fn is_after_write(status: &Status) -> bool {
 
 /// Whether a call was refused because the cluster has not turned this API on yet.
 pub(crate) fn is_not_started(status: &Status) -> bool {
-    let present = [of_store(Error::NotStarted), Refusal::Migrating.into()];
-    present.iter().map(Status::message).chain(EARLIER_NOT_STARTED).any(|text| text == status.message())
+    [of_store(Error::NotStarted), Refusal::Migrating.into()].iter().any(|it| it.message() == status.message())
 }
 
 /// A request is too large to be decoded.

@@ -57,14 +57,13 @@ impl Interruptions {
         let needs_leader =
             HAS_LEADER.iter().any(|name| headers.get(name).is_some_and(|value| value == "true"));
         let resumes = match path {
-            WATCH => !needs_leader && resuming::resumes_watches(headers),
-            KEEP_ALIVE => resuming::resumes_keep_alives(headers),
+            WATCH => !needs_leader && resuming::resumes_streams(headers),
+            KEEP_ALIVE => resuming::resumes_streams(headers),
             _ => false,
         };
         let is_watch = path == WATCH;
         let is_own_client = is_watch && resuming::is_own_client(headers);
-        let moves_in_stall =
-            !is_watch || resuming::resumes_watches(headers) || resuming::is_go_client(headers);
+        let moves_in_stall = !is_watch || resuming::resumes_streams(headers);
         Self { needs_leader, resumes, is_own_client, is_watch, moves_in_stall }
     }
 

@@ -18,7 +18,7 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
         tokens: state.auth.enabled.then(|| Arc::clone(&state.tokens)),
         limits: Arc::clone(&state.limits),
         migration: state.migration.clone(),
-        enabled_version: state.usable_version(),
+        enabled_version: state.enabled_version.max(1),
         supported_version: state.supported_version(),
         newest_version: state.members.values().map(|info| info.command_version).max().unwrap_or(0).max(1),
         member_infos: Arc::clone(&state.members),

@@ -6,7 +6,6 @@ use crate::member::error::{BackendError, V3Error};
 use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View, WatchRequest, Written};
 use crate::member::watch::{Watch, WatchStream};
-use crate::replica::{LIMITS_VERSION, ORIGINS_VERSION, V3_VERSION};
 use crate::store::{Command, ErrorCode, Event, Key, Node, StoreError, v3};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -32,17 +31,12 @@ impl Handle {
         auth_revision: u64,
         user: Option<&str>,
     ) -> Result<Written, BackendError> {
-        self.submit_write(command, Some(auth_revision), self.name_for_log(user)).await
-    }
-
-    /// What a write carries as its user. The log has no names before the upgrade is finished.
-    pub(crate) fn name_for_log(&self, user: Option<&str>) -> Bytes {
-        match user {
-            Some(user) if self.summary().enabled_version >= ORIGINS_VERSION => {
-                Bytes::copy_from_slice(user.as_bytes())
-            }
-            _ => Bytes::new(),
-        }
+        self.submit_write(
+            command,
+            Some(auth_revision),
+            Bytes::copy_from_slice(user.unwrap_or_default().as_bytes()),
+        )
+        .await
     }
 
     async fn submit_write(
@@ -163,8 +157,7 @@ impl Handle {
         if view.summary.revision > 0 { Ok(view) } else { Box::pin(self.await_v3(consistency)).await }
     }
 
-    /// Waits for the entry that starts v3. It follows the end of an upgrade or a migration, or the start of
-    /// a majority of a new cluster.
+    /// Waits for the entry that starts v3. It follows the bootstrap, or the end of a migration.
     async fn await_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
         let deadline = Instant::now() + V3_START_WAIT;
         loop {
@@ -173,10 +166,8 @@ impl Handle {
             if summary.revision > 0 {
                 return Ok(view);
             }
-            let is_founding = summary.members.values().any(|member| member.client_urls.is_empty());
             let is_migrating = summary.migration.as_ref().is_some_and(|migration| !migration.is_finished());
-            let may_start = (is_founding || summary.enabled_version >= V3_VERSION) && !is_migrating;
-            if !may_start || Instant::now() >= deadline {
+            if is_migrating || Instant::now() >= deadline {
                 return Err(v3::Error::NotStarted.into());
             }
             tokio::time::sleep(V3_START_POLL).await;
@@ -198,7 +189,7 @@ impl Handle {
             }
             history = Some(view);
         }
-        write.puts_reserved = write.puts(v3::is_reserved) && self.summary().enabled_version >= LIMITS_VERSION;
+        write.puts_reserved = write.puts(v3::is_reserved);
         if self.is_worth_a_trial(write.command.put_bytes()) {
             Box::pin(self.try_quotas_v3(&write)).await?;
         }

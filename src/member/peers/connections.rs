@@ -192,7 +192,6 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
         last_error: stats.last_error.clone(),
         is_calling: stats.inbound,
         connected_for: stats.active_since.map(|since| since.elapsed()).unwrap_or_default(),
-        enforces_alarms: stats.enforces_alarms,
         receipts: count,
         latency: Latency { last, mean, deviation, min, max },
         round_trips: DurationCounts { buckets: buckets.to_vec(), sum },

@@ -133,7 +133,7 @@ impl JoinClient {
                     answers.best =
                         answers.best.take().filter(|(_, known)| known.heals).or(Some((url, answer)));
                 }
-                Ok(Some((Ok(Reply::NoProtocol), url))) => answers.failures.older.push(url),
+                Ok(Some((Ok(Reply::NoProtocol), url))) => answers.failures.without_healing.push(url),
                 Ok(Some((Ok(Reply::NoCluster), url))) => {
                     answers.failures.reasons.push(format!("{url}: it has no cluster yet"));
                     answers.failures.empty.push(url);

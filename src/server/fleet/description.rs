@@ -1,9 +1,8 @@
 //! Keeps the entry of this member in the list of its cluster right.
 
 use super::own_address::OwnAddress;
-use crate::member::Summary;
 use crate::member::handle::Handle;
-use crate::replica::{HEALING_VERSION, HealingSettings, MemberChange};
+use crate::replica::{BASELINE_VERSION, HealingSettings, MemberChange};
 use crate::server::config::Config;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -14,11 +13,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same while something is missing.
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// True if the cluster has no settings for self-healing yet, and can accept them without an upgrade.
-pub(super) fn awaits_first_settings(summary: &Summary) -> bool {
-    summary.healing.is_none() && (summary.is_founding || summary.enabled_version >= HEALING_VERSION)
-}
 
 /// Announces and describes this member, and does so again when the cluster lacks that. Gives the `first`
 /// settings to a cluster that has none. Sets `announced` when the cluster knows this process.
@@ -31,12 +25,13 @@ pub(crate) async fn keep_described(
 ) {
     let announce = || handle.announce(config.name.clone(), config.announced_client_urls());
     announce().await;
+    raise_to_baseline(&handle).await;
     address.update_if_alone(&handle).await;
     let (id, description) = (handle.status().id, config.description());
     loop {
         let summary = handle.summary();
         let own = summary.member_infos.get(&id);
-        let first = first.filter(|_| awaits_first_settings(&summary));
+        let first = first.filter(|_| summary.healing.is_none());
         let change = if own.is_some_and(|own| own.command_version == 0) {
             // It has returned after it was dropped.
             announce().await;
@@ -57,5 +52,17 @@ pub(crate) async fn keep_described(
         }
         announced.send_if_modified(|known| !std::mem::replace(known, true));
         sleep(if is_settled { INTERVAL } else { SHORT_INTERVAL }).await;
+    }
+}
+
+/// A leader raises stored data to the baseline by itself, unless it runs 0.9.0. That one waits for this request, and
+/// drops the writes of this member until then.
+async fn raise_to_baseline(handle: &Handle) {
+    let is_below = || !handle.summary().is_founding && handle.summary().enabled_version < BASELINE_VERSION;
+    if is_below() && handle.finish_upgrade().await.is_ok() && is_below() {
+        tracing::warn!(
+            "this member cannot write until the cluster has command version {BASELINE_VERSION}. Upgrade the leader, or \
+             remove the members that `quorate ctl upgrade status` names and run `quorate ctl upgrade finish`"
+        );
     }
 }

@@ -1,6 +1,5 @@
 //! Answers the machines that ask for a place on the peer port. [`Door`] decides.
 
-use super::description::awaits_first_settings;
 use super::founder::Founder;
 use super::own_address::has_one_voter;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
@@ -8,6 +7,7 @@ use crate::fleet::{Door, JoinAnswer, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;
 use crate::member::handle::Handle;
 use crate::member::{Alarm, Consistency, MembersError, Summary};
+use crate::replica::BASELINE_VERSION;
 use crate::replica::LogPosition;
 use crate::server::config::Config;
 use crate::transport::Certified;
@@ -111,7 +111,9 @@ async fn join(
             },
         ));
     }
-    let mut request: JoinRequest = serde_json::from_slice(&body).map_err(|_| INVALID)?;
+    let mut request: JoinRequest = serde_json::from_slice(&body).map_err(|_| {
+        (StatusCode::BAD_REQUEST, "the request is invalid; a release before 0.9.0 must be upgraded first")
+    })?;
     if !door.is_fresh(&request.challenge) {
         return Err((StatusCode::FORBIDDEN, "the challenge has expired"));
     }
@@ -145,8 +147,7 @@ impl Doorway {
         if summary.raft_index == 0 {
             return Err((StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet"));
         }
-        let will_heal = self.has_first_settings && awaits_first_settings(&summary);
-        if summary.healing.is_none() && !will_heal && !self.has_list {
+        if summary.healing.is_none() && !self.has_first_settings && !self.has_list {
             return Err((StatusCode::NOT_FOUND, "this cluster does not heal itself"));
         }
         self.token.as_ref().ok_or((StatusCode::FORBIDDEN, "this member has no discovery token"))
@@ -169,7 +170,7 @@ impl Doorway {
             members: &summary.member_infos,
             removed: &self.handle.removed_members(),
             healing: summary.healing,
-            enabled_version: summary.enabled_version,
+            enabled_version: summary.enabled_version.max(BASELINE_VERSION),
             has_users: summary.auth.enabled,
             applied: summary.raft_index,
             outlook: status.outlook.as_deref(),

@@ -1,8 +1,7 @@
 //! What a machine of a list says about itself while it has no cluster.
 //!
 //! The text has its peer URLs, one on each line, because a name may lead to another machine for a while. Two more
-//! lines have hashes of its list and of its token, because other settings would found another cluster. 0.6.0 neither
-//! sends nor reads these two.
+//! lines have hashes of its list and of its token, because other settings would found another cluster.
 
 use crate::frontend::check_peer_urls;
 use crate::member::ids;
@@ -69,14 +68,12 @@ impl Founder {
     /// # Errors
     /// What differs.
     pub(super) fn compare(&self, url: &str, text: &str) -> Result<(), String> {
-        let differs = |name: &str, own: u64| {
-            text.lines().filter_map(|line| line.strip_prefix(name)).any(|theirs| theirs != format!("{own:x}"))
-        };
-        let setting = if !text.lines().any(|line| line == url) {
+        let lacks = |expected: &str| !text.lines().any(|line| line == expected);
+        let setting = if lacks(url) {
             return Err("a machine with other URLs answers there".to_owned());
-        } else if differs("list ", self.list_hash) {
+        } else if lacks(&format!("list {:x}", self.list_hash)) {
             Setting::InitialCluster
-        } else if differs("cluster ", self.cluster_id) {
+        } else if lacks(&format!("cluster {:x}", self.cluster_id)) {
             Setting::InitialClusterToken
         } else {
             return Ok(());
@@ -98,7 +95,6 @@ fn founders_agree_only_with_the_same_list_and_token() {
     let other = |setting| Err(format!("it has another `Config::{setting}` than this machine"));
     for (text, expected) in [
         (founder(2, &[("b", 2), ("a", 1)], "token").text(), Ok(())),
-        (url.to_owned(), Ok(())),
         (founder(2, &[("a", 1), ("b", 2), ("c", 3)], "token").text(), other("initial_cluster")),
         (founder(2, &[("x", 1), ("b", 2)], "token").text(), other("initial_cluster")),
         (founder(2, &[("a", 1), ("b", 2)], "other").text(), other("initial_cluster_token")),

@@ -3,7 +3,6 @@
 //! The settings of the start decide this, and not those of the restore. So members that were each restored alone, and
 //! then get the same token, all register there and report each other.
 
-use super::description::awaits_first_settings;
 use crate::discovery::{self, DiscoveryService};
 use crate::member::handle::Handle;
 use crate::member::notes;
@@ -34,7 +33,7 @@ pub(crate) async fn configure(service: DiscoveryService, handle: Handle, setting
     while handle.summary().healing.is_none() {
         sleep(INTERVAL).await;
         let summary = handle.summary();
-        if summary.is_founding || !awaits_first_settings(&summary) {
+        if summary.is_founding || summary.healing.is_some() {
             continue;
         }
         match discovery::read_size(&service).await {

@@ -16,7 +16,7 @@ use crate::discovery::FoundMember;
 use crate::member::notes;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
-use crate::replica::{ORIGINS_VERSION, State};
+use crate::replica::{BASELINE_VERSION, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::server::fleet::agent::Agent;
@@ -25,7 +25,6 @@ use crate::storage::{DataDir, Owner};
 use crate::text::setting::Audience;
 use crate::transfer::backup::BackupError;
 use crate::transfer::open_saved;
-use crate::transfer::point::now_ms;
 use crate::transfer::progress::Progress;
 use std::path::Path;
 use tokio::sync::watch;
@@ -44,9 +43,6 @@ pub struct Restored {
     pub cluster_id: u64,
     /// Number of keys and directories.
     pub nodes: usize,
-    /// The data is too old for a jump by the clock. Its numbers have risen by a fixed step instead, so a
-    /// second restore can have lower ones.
-    pub has_fixed_step: bool,
 }
 
 /// Why a backup was not restored. The data directory is unchanged.
@@ -178,12 +174,11 @@ fn restore_from(
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
-    let has_fixed_step = !config.small_revisions && has_fixed_step(&saved, &members);
     notes::save_restored(&dir).map_err(StartError::from)?;
     let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
-    Ok(Restored { cluster_id: member.identity.cluster_id, nodes, has_fixed_step })
+    Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
 }
 
 /// The members of the new cluster.
@@ -299,12 +294,6 @@ pub(crate) fn restore_alone(
     Ok(member)
 }
 
-/// Several members can only agree on a clock with an entry that the release of an older backup would not
-/// understand.
-fn has_fixed_step(saved: &State, members: &[FoundMember]) -> bool {
-    saved.command_version < ORIGINS_VERSION && members.len() > 1
-}
-
 /// The token from which the members of a restored cluster derive their IDs.
 fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
     // Members with different numbers must not form one cluster.
@@ -314,7 +303,11 @@ fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
         Numbers::Lowered => COUNTER_MAX,
     });
     let step = if config.small_revisions { " with small revisions" } else { "" };
-    format!("{} restored from {checksum:016x}{step}", config.initial_cluster_token)
+    // A program with another baseline builds another state from an old backup.
+    format!(
+        "{} restored from {checksum:016x}{step} at version {BASELINE_VERSION}",
+        config.initial_cluster_token
+    )
 }
 
 /// Writes the data directory of a founding member, with the keys and users of a backup.
@@ -325,7 +318,6 @@ fn found_cluster(
     (saved, checksum): (State, u64),
     options: RestoreOptions,
 ) -> Result<RecoveredMember, StartError> {
-    let wall_ms = if has_fixed_step(&saved, &members) { 0 } else { now_ms() };
     let token = restored_token(config, checksum, options.numbers);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
@@ -346,10 +338,8 @@ fn found_cluster(
     };
     if config.small_revisions {
         state.renumber_by_small_step(renumbering);
-    } else if state.enabled_version >= ORIGINS_VERSION {
-        state.renumbering = renumbering;
     } else {
-        state.renumber(renumbering, wall_ms);
+        state.renumbering = renumbering;
     }
     initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }
@@ -357,9 +347,8 @@ fn found_cluster(
 /// Adds the keys and users of a backup to the state of a new cluster.
 pub(super) fn with_data(mut state: State, saved: State) -> State {
     (state.store, state.time, state.auth, state.limits) = (saved.store, saved.time, saved.auth, saved.limits);
-    state.command_version = saved.command_version.max(state.command_version);
-    // The version of the old cluster. It is 0 after an import from an etcd.
-    state.enabled_version = saved.command_version;
+    state.command_version = saved.command_version.max(BASELINE_VERSION);
+    state.enabled_version = state.command_version;
     state
 }
 

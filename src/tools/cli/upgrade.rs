@@ -29,7 +29,7 @@ pub(crate) fn describe(versions: &CommandVersions) -> String {
     }
 }
 
-/// The members that block the upgrade, after a colon. Empty if an older member has answered, which names none.
+/// The members that block the upgrade, after a colon.
 fn list_outdated(versions: &CommandVersions) -> String {
     let members: Vec<String> = versions
         .outdated
@@ -40,5 +40,5 @@ fn list_outdated(versions: &CommandVersions) -> String {
             printable(&format!("{name} ({})", member.id)).into_owned()
         })
         .collect();
-    if members.is_empty() { String::new() } else { format!(": {}", members.join(", ")) }
+    format!(": {}", members.join(", "))
 }

@@ -35,7 +35,7 @@ const HIDDEN_KEYS: &str = "An etcd cannot list its hidden keys (/_name). It may 
 struct Status {
     phase: String,
     from: Vec<String>,
-    /// This and the other optional fields are missing if the member is older than the command.
+    /// The optional fields are missing in the phases that lack their values.
     also: Option<Vec<String>>,
     complete: bool,
     source_lost: bool,

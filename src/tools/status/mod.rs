@@ -117,19 +117,9 @@ impl Asker {
             let response = member.send(Method::GET, &query, Bytes::new(), self.timeout).await?;
             Ok((Bootstrap::shown_in(response.headers()), member.body(response).await?))
         };
-        let (bootstrap, body) = asked.await.map_err(|error: Unserved| Silence {
-            is_older: error.status == Some(StatusCode::NOT_IMPLEMENTED),
-            ..Silence::new(error.to_string())
-        })?;
+        let (bootstrap, body) = asked.await.map_err(|error: Unserved| Silence::new(error.to_string()))?;
         let answer: Answer =
             serde_json::from_slice(&body).map_err(|error| Silence::new(format!("{url}: {error}")))?;
-        // An older release ignores the query.
-        if other.is_some_and(|id| id != answer.id) {
-            return Err(Silence {
-                is_older: true,
-                ..Silence::new(format!("{url}: it runs an older release"))
-            });
-        }
         Ok(Answer { bootstrap: bootstrap.map(|bootstrap| bootstrap.id), ..answer })
     }
 }

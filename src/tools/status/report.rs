@@ -25,13 +25,11 @@ pub(super) struct Silence {
     pub(super) member: String,
     /// Begins with the URL.
     pub(super) reason: String,
-    /// Whether a release before 0.6.0 was asked to pass on a status.
-    pub(super) is_older: bool,
 }
 
 impl Silence {
     pub(super) fn new(reason: String) -> Self {
-        Self { member: String::new(), reason, is_older: false }
+        Self { member: String::new(), reason }
     }
 }
 
@@ -248,7 +246,6 @@ impl Report {
             answers.iter().any(|other| other.link_to(id).is_some_and(|link| link.connected == Some(true)));
         let silence = silences.iter().find(|silence| silence.member == *id);
         let reason = silence.map(|silence| format!(": {}", silence.reason)).unwrap_or_default();
-        let is_older = silence.is_some_and(|silence| silence.is_older);
         let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
             || answers.iter().any(|answer| answer.core.repairing);
         let errors: Vec<&str> =
@@ -287,14 +284,12 @@ impl Report {
                 format!("{name} ({id}) is down or cut off{reason}"),
                 "Start it, or check its network. If it is lost, replace it (members.md).",
             ),
-            // An older release without a client port has no way to tell its status.
-            (None, true) if is_older && client_urls.is_empty() => {}
             (None, true) => self.add(
                 format!("{name} is connected to the others, but does not answer this command{reason}"),
-                match (member.is_private(), is_older) {
-                    (true, true) => "Complete the upgrade. Until then, run this command on its machine.",
-                    (true, false) => "Unless it has just frozen, open the peer port in both directions (network.md).",
-                    (false, _) => "Unless it has just frozen, check its -advertise-client-urls and firewall, or name it in --endpoints.",
+                if member.is_private() {
+                    "Unless it has just frozen, open the peer port in both directions (network.md)."
+                } else {
+                    "Unless it has just frozen, check its -advertise-client-urls and firewall, or name it in --endpoints."
                 },
             ),
             _ => {}
@@ -337,10 +332,8 @@ impl Report {
 
     fn judge(&mut self, answer: &Answer, answers: &[Answer]) {
         let name = if answer.name.is_empty() { "a member" } else { &answer.name };
-        // An older member only shows that it heals by counting its standbys.
-        let heals = answer.self_healing || self.ready_standbys.is_some();
         for alarm in &answer.alarms {
-            let advice = advice::of_alarm(alarm, heals);
+            let advice = advice::of_alarm(alarm, answer.self_healing);
             self.add(format!("{name} has the alarm {alarm}: {}", advice.meaning), &advice.remedy);
         }
         for mistake in &answer.mistakes {

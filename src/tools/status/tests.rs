@@ -119,20 +119,3 @@ fn each_problem_is_named_once() {
         assert!(report.text().contains(expected), "{}", report.text());
     }
 }
-
-#[test]
-fn an_older_member_is_a_problem_only_if_it_has_a_client_port() {
-    for (client_urls, is_healthy) in [(vec![], true), (vec!["http://127.0.0.1:4001".to_owned()], false)] {
-        let (id, peer_urls) = ("b".to_owned(), vec!["http://10.0.0.2:7001".to_owned()]);
-        let older =
-            Listed { id: id.clone(), client_urls, peer_urls, connected: Some(true), ..Listed::default() };
-        let (leader, members) = (Some("a".to_owned()), vec![older]);
-        let answers = [Answer { id: "a".to_owned(), leader, healthy: true, members, ..Answer::default() }];
-        let silence = Silence { member: id, reason: String::new(), is_older: true };
-        let report = Report::new(&answers[0].members, &answers, &[silence]);
-        assert_eq!(
-            (report.healthy, report.text().contains("Complete the upgrade")),
-            (is_healthy, !is_healthy)
-        );
-    }
-}

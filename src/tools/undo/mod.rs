@@ -126,8 +126,6 @@ async fn undo(args: &Args) -> Result<(), Failure> {
     if prefix.is_empty() && !args.all {
         return Err("the prefix is empty; for all keys, use --all".into());
     }
-    // Members of 0.2.0 lack this route, and do not say which keys have an owner.
-    remote.prefer_members_with("/debug/v3/changes", "after=0&before=1").await;
     let (batches, failed) =
         preview(remote, args, find_steps(remote.clone(), args, &prefix).await?, prefix).await?;
     let incomplete =
@@ -276,7 +274,6 @@ async fn preview(
         Steps { cluster_id: found.cluster_id, founding, prefix, revives: args.revive, ..Steps::default() };
     let (mut report, mut progress, mut planned) =
         (Report::new(true, args.verbose), Progress::new("comparing the keys"), Vec::new());
-    let mut may_harm_owners = false;
     let mut never_seen = 0;
     for batch in plan::batches(&Steps { is_preview: true, ..template.clone() }, found.steps) {
         let Results { revision, results, .. } = send(remote, &batch, &mut progress).await?;
@@ -293,12 +290,8 @@ async fn preview(
                 result.set_outcome(Outcome::Conflict);
             }
             // A key that gets an owner later has changed, so the plan leaves it alone too.
-            if writes(result.outcome()) && result.mod_revision != 0 && !args.leases {
-                match result.has_owner {
-                    Some(true) => result.set_outcome(Outcome::Owned),
-                    Some(false) => {}
-                    None => may_harm_owners = true,
-                }
+            if writes(result.outcome()) && result.mod_revision != 0 && !args.leases && result.has_owner {
+                result.set_outcome(Outcome::Owned);
             }
             report.add(&step, &result)?;
             if writes(result.outcome()) {
@@ -315,9 +308,6 @@ async fn preview(
         say(&format!(
             "{never_seen} stay deleted, because they were created after this point (see --revision)"
         ))?;
-    }
-    if may_harm_owners {
-        warn("a member of 0.2.0 does not say which keys have a live lease or TTL. Such keys are changed too");
     }
     if found.may_lack_expiries {
         warn(

@@ -185,9 +185,7 @@ impl<'a> Source<'a> {
             // A peer port says what it is.
             (StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST, Some(message)) => return Err(message.into()),
             (StatusCode::NOT_FOUND, None) => {
-                return Err(
-                    "this server has no backups; it is an etcd, or an older version of quorate".into()
-                );
+                return Err("this server has no backups; it is an etcd".into());
             }
             _ => {}
         }

@@ -78,7 +78,7 @@ pub(crate) fn judge(
         };
         let reason = decided.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let (outcome, write) = decided.unwrap_or((Outcome::Failed, None));
-        let has_owner = Some(present.is_some_and(|node| has_owner(store, node)));
+        let has_owner = present.is_some_and(|node| has_owner(store, node));
         let result = StepResult { outcome: outcome.into(), mod_revision, reason, has_owner };
         Verdict { result, write: write.map(|write| (write, bytes)) }
     });

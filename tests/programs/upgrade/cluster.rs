@@ -107,10 +107,6 @@ impl Cluster {
     }
 
     fn etcdctl(&self, at: usize, arguments: &str) -> String {
-        run(&mut self.etcdctl_command(at, arguments))
-    }
-
-    pub(super) fn etcdctl_command(&self, at: usize, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
         command.args([
             "--no-sync",
@@ -122,7 +118,7 @@ impl Cluster {
             &format!("root:{PASSWORD}"),
         ]);
         command.arg(format!("--endpoints=http://{}", self.address(at))).args(arguments.split(' '));
-        command
+        run(&mut command)
     }
 }
 
@@ -229,6 +225,7 @@ fn the_clusters_of_all_releases_continue() {
                 let thread = std::thread::Builder::new().name(archive.display().to_string());
                 let check = || {
                     check_upgrade(archive);
+                    check_late_member(archive);
                     check_wiped_member(archive);
                     check_backups(archive);
                 };
@@ -267,7 +264,33 @@ fn check_upgrade(archive: &Path) {
         for _ in 0..45 {
             cluster.put("_filler", "value=1");
         }
-        cluster.etcdctl(0, "upgrade finish");
+    }
+}
+
+/// A majority raises the command version without an operator, and the absent member follows when it returns.
+fn check_late_member(archive: &Path) {
+    let (mut cluster, responses) = Cluster::extract(archive);
+    cluster.restart(&[0, 1]);
+    cluster.put("_early", "value=1");
+    assert_eq!(cluster.get(0, "/v2/upgrade")["enabled"], 8);
+    assert_eq!(cluster.get(0, "/v2/status")["selfHealing"], false);
+
+    cluster.restart(&[2]);
+    assert_eq!(cluster.get(2, "/v2/keys/_early")["node"]["value"], "1");
+    assert_eq!(cluster.get(2, "/v2/upgrade")["enabled"], 8);
+    for target in [KEYS, "/v2/members"].into_iter().filter(|target| responses.get(target).is_some()) {
+        assert_eq!(cluster.get(2, target), responses[target], "{target}");
+    }
+    if cluster.v3_responses().is_none() {
+        let range = json!({"key": v3::encoded("/a/deep/key")});
+        let found = if responses.get("/v2/auth/users").is_some() {
+            Client::login(cluster.address(2), "root").call("kv/range", &range)
+        } else {
+            v3::call(&mut Connection::new(cluster.address(2)), "kv/range", &range)
+        };
+        let index = cluster.get(2, "/v2/keys/a/deep/key")["node"]["modifiedIndex"].as_u64().unwrap();
+        assert_eq!(found["kvs"][0]["value"], v3::encoded("second"));
+        assert_eq!(found["kvs"][0]["mod_revision"], (index + 1).to_string());
     }
 }
 
@@ -286,29 +309,6 @@ fn check_wiped_member(archive: &Path) {
     let (mut cluster, _) = Cluster::extract(archive);
     fs::remove_dir_all(cluster.path("m2")).unwrap();
     cluster.restart(&[0, 1]);
-    if archive.ends_with("2e5577c.tar.gz") {
-        cluster.wait("the announcement of the new version", |cluster| {
-            let status = cluster.etcdctl_command(0, "upgrade status").output().unwrap();
-            status.status.success()
-                && String::from_utf8_lossy(&status.stdout).contains("still have the old program: m2 (")
-        });
-        let mut ctl = Command::new(QUORATE);
-        ctl.args([
-            "ctl",
-            "upgrade",
-            "finish",
-            "--command-timeout",
-            HANG_FLAG,
-            &format!("--user=root:{PASSWORD}"),
-        ]);
-        ctl.arg(format!("--endpoints=http://{}", cluster.address(0)));
-        for mut finish in [cluster.etcdctl_command(0, "upgrade finish"), ctl] {
-            let output = finish.output().unwrap();
-            let error = String::from_utf8_lossy(&output.stderr);
-            let is_explained = error.contains("not finished") && error.contains("yet: m2 (");
-            assert!(!output.status.success() && is_explained, "one member is not upgraded: {output:?}");
-        }
-    }
     cluster.members[2].start().unwrap();
     cluster
         .wait("the refusal", |cluster| cluster.members[2].log_text().contains("with another data directory"));

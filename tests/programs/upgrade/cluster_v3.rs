@@ -26,7 +26,7 @@ impl Client {
         Connection::new(self.address).request(&request.header("Authorization", self.token.as_str())).unwrap()
     }
 
-    fn call(&self, method: &str, body: &Value) -> Value {
+    pub(super) fn call(&self, method: &str, body: &Value) -> Value {
         let response = self.send(method, body);
         assert_eq!(response.status, 200, "{method}: {}", response.text());
         response.json()

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, KEYS, QUORATE, random_network};
 use super::secret::{expect_healing, with_secret};
 use super::{extract, recorded, samples, tar};
 use crate::support::process::LONG_ELECTION_TIMEOUT;
-use crate::support::wait::{eventually, wait_for};
+use crate::support::wait::wait_for;
 use quorate::{Config, Server};
 use std::fs;
 use std::path::Path;
@@ -78,15 +78,8 @@ async fn a_recovered_member_keeps_both_foundings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_writes_no_founding_before_the_upgrade_is_finished() {
+async fn data_without_a_founding_gets_one_before_its_next_write() {
     let dir = TempDir::new().unwrap();
     extract(&recorded().join("0.6.0.tar.gz"), dir.path());
-    let data_dir = dir.path().join("data");
-    start(&data_dir).await.shutdown().await.unwrap();
-    let server = start(&data_dir).await;
-    assert!(foundings(&server).is_empty());
-    assert!(!data_dir.join("member/notes/recoveries").exists());
-
-    assert!(server.client().finish_upgrade().await.unwrap());
-    eventually("a founding", async || foundings(&server) == [false]).await;
+    assert_eq!(foundings(&start(&dir.path().join("data")).await), [false]);
 }

@@ -115,8 +115,7 @@ fn this_version_opens_the_data_directories_of_all_earlier_ones() {
         member.restart();
         let connection = &mut member.connect();
         assert_eq!(get(connection, "/v2/keys/new").json()["node"]["modifiedIndex"], 38);
-        // The first release would refuse the file that keeps etcd out.
-        assert_eq!(member.data_dir.join("member/snap").exists(), !archive.ends_with("0.1.0.tar.gz"));
+        assert!(member.data_dir.join("member/snap").exists(), "the file that keeps etcd out");
         count += 1;
     }
     assert!(count > 0);

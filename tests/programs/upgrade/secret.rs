@@ -57,36 +57,26 @@ fn record() {
     tar(&["--create", "--gzip", "--sparse", "--owner=0", "--group=0"], &archive, cluster.dir.path());
 }
 
-/// One test has both cases, because the members of a sample keep their addresses.
 #[test]
 fn the_cluster_continues_and_admits_a_founder_that_has_lost_its_disk() {
     for sample in samples("secret") {
-        for is_finished in [false, true] {
-            let (cluster, responses) = Cluster::extract(&sample);
-            let mut cluster = with_secret(cluster);
-            let expected =
-                (responses["cluster"].clone(), true.into(), ["m0", "m1", "m2"].map(String::from).into());
-            let check = |cluster: &mut Cluster| {
-                for at in 0..3 {
-                    assert_eq!(cluster.get(at, KEYS), responses["keys"], "member {at}");
-                    cluster.wait("three voters", |cluster| summary(cluster, at) == expected);
-                }
-            };
-            assert!(
-                responses["cluster"].is_string() && responses["keys"]["node"]["nodes"][1]["key"] == "/log"
-            );
-            cluster.restart(&[0, 1, 2]);
-            check(&mut cluster);
-            if is_finished {
-                cluster.wait("the end of the upgrade", |cluster| {
-                    cluster.etcdctl_command(0, "upgrade finish").output().unwrap().status.success()
-                });
+        let (cluster, responses) = Cluster::extract(&sample);
+        let mut cluster = with_secret(cluster);
+        let expected =
+            (responses["cluster"].clone(), true.into(), ["m0", "m1", "m2"].map(String::from).into());
+        let check = |cluster: &mut Cluster| {
+            for at in 0..3 {
+                assert_eq!(cluster.get(at, KEYS), responses["keys"], "member {at}");
+                cluster.wait("three voters", |cluster| summary(cluster, at) == expected);
             }
+        };
+        assert!(responses["cluster"].is_string() && responses["keys"]["node"]["nodes"][1]["key"] == "/log");
+        cluster.restart(&[0, 1, 2]);
+        check(&mut cluster);
 
-            cluster.members[2].kill();
-            fs::remove_dir_all(cluster.path("m2")).unwrap();
-            cluster.restart(&[2]);
-            check(&mut cluster);
-        }
+        cluster.members[2].kill();
+        fs::remove_dir_all(cluster.path("m2")).unwrap();
+        cluster.restart(&[2]);
+        check(&mut cluster);
     }
 }

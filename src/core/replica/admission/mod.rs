@@ -20,8 +20,6 @@ pub(crate) struct Admission {
     own_level: SpaceLevel,
     /// A commit needs another voter whose disk is exhausted. Updated with each tick.
     is_quorum_exhausted: bool,
-    /// A running member refuses renewals whenever its leader reports low disk space. Updated with each tick.
-    has_older_member: bool,
     /// Members that reported low space, and for how many more ticks the report is valid.
     low_peers: BTreeMap<u64, usize>,
     /// Why the leader refuses writes, as it reported.
@@ -70,11 +68,6 @@ impl Admission {
         self.own_level == SpaceLevel::Exhausted || self.is_quorum_exhausted
     }
 
-    /// Whether this leader refuses renewals, or makes an older member refuse them.
-    pub(crate) fn blocks_renewals(&self, node: &RaftNode) -> bool {
-        self.is_exhausted() || (self.has_older_member && self.low_space(node) == Some(LowSpace::Disk))
-    }
-
     /// Returns why writes that need space are refused now. A follower returns what its leader
     /// reported.
     pub(crate) fn low_space(&self, node: &RaftNode) -> Option<LowSpace> {
@@ -118,7 +111,7 @@ impl Admission {
         self.own_level
     }
 
-    /// The free space of a member. One that does not report it may be near its reserve.
+    /// The free space of a member. One that has not reported it recently may be near its reserve.
     pub(crate) fn level_of(&self, node: &RaftNode, peers: &Peers, member: u64) -> SpaceLevel {
         if member == node.id() {
             return self.own_level;
@@ -181,8 +174,6 @@ impl Admission {
         let can_store = |id: u64| id == node.id() || (links.report(id).is_some() && !is_exhausted(id));
         self.is_quorum_exhausted =
             node.voters().iter().any(|id| is_exhausted(*id)) && !node.has_quorum_of(can_store);
-        let is_older = |id: &u64| links.report(*id).is_some_and(|ping| ping.space_level.is_none());
-        self.has_older_member = node.state().members.keys().any(is_older);
 
         // Nobody reports during an election, and its winner needs the last reports.
         if node.status().leader != 0 {

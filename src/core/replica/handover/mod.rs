@@ -136,15 +136,11 @@ impl Handover {
             return;
         }
 
-        // A program before 0.9.0 would expire the keys whose renewals it refuses. So it is the last choice,
-        // and only if it will accept writes.
         let level = |id: u64| admission.level_of(node, peers, id).max(SpaceLevel::Filling);
-        let is_older = |id: u64| peers.links().space_level(id).is_none();
-        let quorum_has_space = node.has_quorum_of(|id| level(id) < SpaceLevel::Low);
+        let has_reported = |id: u64| peers.links().space_level(id).is_some();
         let voters = node.voters().iter().copied();
-        let better =
-            voters.filter(|id| level(*id) < admission.own_level() && (quorum_has_space || !is_older(*id)));
-        let mut ranked: Vec<_> = better.map(|id| ((level(id), is_older(id)), id)).collect();
+        let better = voters.filter(|id| has_reported(*id) && level(*id) < admission.own_level());
+        let mut ranked: Vec<_> = better.map(|id| (level(id), id)).collect();
         ranked.sort_unstable();
 
         let mut equals = ranked.chunk_by(|one, other| one.0 == other.0);
@@ -304,8 +300,8 @@ fn would_hand_back(node: &RaftNode, peers: &Peers, id: u64) -> bool {
 fn compare_standings(node: &RaftNode, peers: &Peers, choice: Option<Choice>) -> Option<Verdict> {
     let (links, voters, tick) = (peers.links(), node.voters(), node.config().tick);
     let others = || voters.iter().copied().filter(|id| *id != node.id());
-    // An older program answers no pings, and would look unreachable.
-    if others().any(|id| peers.is_recently_active(node, id) && !links.knows_signals(id)) {
+    // A member that has just started would look unreachable.
+    if others().any(|id| peers.is_recently_active(node, id) && !links.has_pinged(id)) {
         return None;
     }
 

@@ -32,7 +32,7 @@ pub struct Probation {
 }
 
 impl Safety {
-    /// Stands for a report that is missing. It ends no probation, also in 0.5.0.
+    /// Stands for a report that is missing. It ends no probation.
     pub const UNKNOWN: Self = Self { safe_index: 0, is_repairing: true, awaited_voter: 0, term: 0 };
 
     /// Returns the report by which a probation is judged, or `None` if there is nothing to wait for. The arguments

@@ -4,7 +4,7 @@
 //! with it: the other members send their requests again, and this member still has its own in `requests`.
 //!
 //! A leader is *ready* when it has applied the first entry of its term, and so all earlier entries. Until
-//! then, it only queues requests. In a new cluster, they also wait for the `bootstrap`.
+//! then, it only queues requests. They also wait for the `bootstrap`.
 //!
 //! `proposal_queue` holds the requests, `propose` turns them into entries, and `proposed` remembers what
 //! those entries change. `status` reports to the followers. The folders `replication`, `handover`,
@@ -118,7 +118,7 @@ impl Leader {
     }
 
     /// Queues the requests of a follower. A full queue takes only renewals, because their TTLs keep running.
-    /// In a new cluster, it also takes announcements, because it does not drain without them.
+    /// During the bootstrap, it also takes announcements, because it does not drain without them.
     pub(crate) fn enqueue_forwarded(
         &mut self,
         parts: &mut Parts,
@@ -164,14 +164,14 @@ impl Leader {
     /// Lets cluster time pass, unless the owners of keys cannot renew them.
     pub(crate) fn advance_clock(&mut self, parts: &Parts, now: Duration) {
         let Some(lessor) = &mut self.lessor else { return };
-        lessor.set_renewals_blocked(parts.admission.blocks_renewals(parts.node));
+        lessor.set_renewals_blocked(parts.admission.is_exhausted());
         lessor.advance_clock(parts.node, bootstrap::is_pending(parts.node), now);
     }
 
     /// Proposes what is due: membership changes, requests and expiries.
     pub(crate) fn propose(&mut self, parts: &mut Parts, now: Duration) {
         // Changes come first, because some of them become ordinary requests.
-        while self.is_ready() && parts.may_propose() {
+        while self.is_ready() && parts.may_propose() && !bootstrap::lacks_version(parts.node) {
             match self.changes.advance(parts.node, parts.peers, parts.admission, parts.effects) {
                 Next::Enqueue(batch) => self.queue.push(batch, now, false),
                 Next::TransferLeadership => {

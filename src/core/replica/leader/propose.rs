@@ -14,11 +14,8 @@ use crate::replica::leader::proposed::Proposed;
 use crate::replica::replication::Replication;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::codec_v3;
-use crate::replica::state::limits::LIMITS_VERSION;
-use crate::replica::state::lineage::FOUNDINGS_VERSION;
-use crate::replica::state::v3::V3_VERSION;
-use crate::replica::state::version::RESTARTS_VERSION;
-use crate::replica::ttl::lessor::{Lessor, Restart};
+use crate::replica::state::version::BASELINE_VERSION;
+use crate::replica::ttl::lessor::Lessor;
 use crate::replica::ttl::renewals::{is_urgent, moves_deadline};
 use crate::store::v3::{Command, Write};
 use prost::Message as _;
@@ -42,10 +39,8 @@ pub(super) struct Proposer<'a, 'p> {
 impl Proposer<'_, '_> {
     /// Proposes everything that is due. The queued requests normally share one entry.
     pub(super) fn propose(&mut self) {
-        if let Some(announcements) =
-            self.bootstrap.announcements_for_absent(self.parts.node, self.parts.peers)
-        {
-            self.propose_own(announcements);
+        if let Some(requests) = self.bootstrap.enabling_requests(self.parts.node, self.parts.peers) {
+            self.propose_own(requests);
         }
         if !self.restart_ttls() {
             return;
@@ -53,7 +48,8 @@ impl Proposer<'_, '_> {
 
         // Like an expiry, the start of v3 and the founding need an entry even if there are no requests.
         let expires = self.next_expiry().is_some_and(|due| due <= self.now);
-        let needs_entry = self.must_start_v3() || self.parts.node.state().awaits_founding();
+        let state = self.parts.node.state();
+        let needs_entry = state.awaits_v3() || state.awaits_founding();
         let is_urgent = expires || (needs_entry && !self.lessor.is_expiring(self.parts.node));
         if !is_urgent && !self.is_queue_due() {
             return;
@@ -77,7 +73,8 @@ impl Proposer<'_, '_> {
 
     /// Renews the leases of a member's late keep-alives with an entry of this leader; see `ttl::early_acks`.
     pub(super) fn renew_late(&mut self, from: u64, mut late: Batch) {
-        if self.parts.admission.is_exhausted() || self.alarm() == Some(AlarmKind::Corrupt) {
+        let is_refused = self.parts.admission.is_exhausted() || self.alarm() == Some(AlarmKind::Corrupt);
+        if is_refused || bootstrap::is_pending(self.parts.node) {
             return;
         }
         let leases = self.lessor.early_acks().select(self.parts.node.state(), &mut late);
@@ -97,10 +94,6 @@ impl Proposer<'_, '_> {
         (self.alarm() != Some(AlarmKind::Corrupt) && !bootstrap::is_pending(self.parts.node)).then_some(due)
     }
 
-    fn must_start_v3(&self) -> bool {
-        self.parts.node.state().awaits_v3() && self.parts.node.config().versions.newest >= V3_VERSION
-    }
-
     fn removal_needs_entry(&self) -> bool {
         self.parts.membership.removal_needs_entry(self.proposed.applied())
     }
@@ -115,22 +108,17 @@ impl Proposer<'_, '_> {
 
     /// Lets the short TTLs begin again after an outage.
     fn restart_ttls(&mut self) -> bool {
-        let is_proposed = match self.lessor.due_restart(self.parts.node, self.now) {
-            None => return true,
-            Some(Restart::Leases(leases)) => self.propose_renewals(&leases),
-            Some(Restart::All) => {
-                let entry = self.new_entry(Vec::new(), 0);
-                self.append(&Entry {
-                    restart_ttls: true,
-                    version: entry.version.max(RESTARTS_VERSION),
-                    ..entry
-                })
-            }
-        };
-        if is_proposed {
-            self.lessor.on_restarted(self.parts.node);
+        if !self.lessor.must_restart() || bootstrap::lacks_version(self.parts.node) {
+            return true;
         }
-        is_proposed
+        if self.parts.node.state().next_deadline().is_some() {
+            let entry = Entry { restart_ttls: true, ..self.new_entry(Vec::new(), 0) };
+            if !self.append(&entry) {
+                return false;
+            }
+        }
+        self.lessor.on_restarted(self.parts.node);
+        true
     }
 
     /// Proposes the queued requests that the window allows. Returns whether another entry may follow.
@@ -240,21 +228,17 @@ impl Proposer<'_, '_> {
     }
 
     fn new_entry(&mut self, batches: Vec<Batch>, expire_limit: u32) -> Entry {
-        let (node, start_v3) = (&*self.parts.node, self.must_start_v3());
-        let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
+        let node = &*self.parts.node;
         let founds = node.state().awaits_founding();
-        let versions = versions.chain(founds.then_some(FOUNDINGS_VERSION));
-        let wall_time =
-            if node.state().enabled_version >= LIMITS_VERSION { node.wall_time(self.now) } else { None };
         Entry {
             time_ms: self.lessor.stamp(self.now).0,
             expire_limit,
-            version: versions.max().unwrap_or_default(),
-            start_v3,
+            version: batches.iter().map(|batch| batch.version).fold(BASELINE_VERSION, u32::max),
+            start_v3: node.state().awaits_v3(),
             restart_ttls: false,
             // The session is random, and differs for each process.
             founding: if founds { xxh3_64(&node.config().session.to_le_bytes()).max(1) } else { 0 },
-            wall_ms: wall_time.map_or(0, |time| time.as_millis() as u64),
+            wall_ms: node.wall_time(self.now).map_or(0, |time| time.as_millis() as u64),
             batches,
             applied: node.applied(),
             acknowledged: self.proposed.take_acknowledged(node, self.now),

@@ -16,7 +16,7 @@ use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::codec;
 use crate::replica::state::conf_change::configuration;
-use crate::replica::state::healing::HEALING_VERSION;
+use crate::replica::state::version::BASELINE_VERSION;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Message};
 use std::collections::VecDeque;
@@ -218,8 +218,8 @@ impl ChangeQueue {
         let change = Change { kind: kind.into(), member, reason: reason.into(), ..Change::default() };
         let Some(configuration) = configuration(&change) else { return Next::Wait };
         let requests = vec![Request { number: 0, body: Some(Body::Change(change)) }];
-        let version = if reason == HealingReason::Unspecified { 0 } else { HEALING_VERSION };
-        let batch = Batch { session: codec::NO_SESSION, requests, version, ..Batch::default() };
+        let batch =
+            Batch { session: codec::NO_SESSION, requests, version: BASELINE_VERSION, ..Batch::default() };
         propose_configuration(node, configuration, batch);
         self.roll_calls.end();
         Next::Wait

@@ -22,7 +22,7 @@
 //!   sends the voter's index in its vote request.
 //! - A heartbeat commits the follower's log up to an index that the follower has acknowledged. The
 //!   copy may reach that index with entries that were overwritten later, so the heartbeat also has
-//!   the term of that entry. Without that term, as from a leader before 0.8.0, a heartbeat commits
+//!   the term of that entry. If the leader no longer has that term in memory, its heartbeat commits
 //!   only a log that ends in the leader's term.
 //!
 //! `raft` does not expect a follower to lose entries, and would continue after them. So a leader

@@ -31,7 +31,6 @@ impl Participant {
                 .collect(),
             conflicts: self.conflicts.found(),
             entry_hash: entry_hash(node, state.applied).unwrap_or(0),
-            drops_old_state: true,
             is_stranded: self.recovery.is_stranded(),
             abstains: !self.takes_part() || self.has_lost_entries,
             recoveries: Some(self.recovery.saved().clone()).filter(|saved| *saved != Recoveries::default()),

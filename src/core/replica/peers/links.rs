@@ -59,17 +59,13 @@ impl Links {
         Self { own_id, own_sync: Duration::ZERO, ticks: 0, valid_ticks, peers: BTreeMap::new() }
     }
 
-    /// `last_heard` has the tick of the last message of each member.
-    pub(crate) fn tick(&mut self, ticks: u64, own_sync: Duration, last_heard: &BTreeMap<u64, u64>) {
+    pub(crate) fn tick(&mut self, ticks: u64, own_sync: Duration) {
         self.ticks = ticks;
         self.own_sync = own_sync;
-        for (id, link) in &mut self.peers {
+        for link in self.peers.values_mut() {
             if ticks - link.answered > self.valid_ticks {
                 link.samples.clear();
             }
-            // A member that sends messages but no pings has gone back to an older program.
-            let heard = last_heard.get(id).copied().unwrap_or(0);
-            link.report.take_if(|(_, pinged)| heard > *pinged + self.valid_ticks);
         }
     }
 
@@ -104,14 +100,14 @@ impl Links {
         self.peers.get(&peer).map_or(0, |link| link.session)
     }
 
-    /// Whether the program that a peer ran last is known to process signals.
-    pub(crate) fn knows_signals(&self, peer: u64) -> bool {
+    /// Whether a ping of this peer has ever arrived.
+    pub(crate) fn has_pinged(&self, peer: u64) -> bool {
         self.peers.get(&peer).is_some_and(|link| link.report.is_some())
     }
 
-    /// Whether a peer knows pings, and has not answered one for a while.
+    /// Whether a peer has sent pings, but has not answered one for a while.
     pub(crate) fn is_unanswered(&self, peer: u64) -> bool {
-        self.knows_signals(peer) && self.ticks - self.peers[&peer].answered > self.valid_ticks
+        self.has_pinged(peer) && self.ticks - self.peers[&peer].answered > self.valid_ticks
     }
 
     /// The measurements of this member, for its pings.
@@ -128,7 +124,7 @@ impl Links {
 
     /// The free space that a peer has reported recently.
     pub(crate) fn space_level(&self, peer: u64) -> Option<SpaceLevel> {
-        self.report(peer).filter(|ping| ping.space_level.is_some()).map(Ping::space_level)
+        self.report(peer).map(Ping::space_level)
     }
 
     fn measured_by(&self, from: u64, to: u64) -> Option<Duration> {
@@ -153,12 +149,9 @@ impl Links {
         Some(Standing { reach: times.len(), round_trip: of_quorum(times, voters)? })
     }
 
-    /// Whether a peer reports that it reaches too few voters to win an election. An older program
-    /// answers no pings, so it counts as reached.
+    /// Whether a peer reports that it reaches too few voters to win an election.
     pub(crate) fn lacks_quorum(&self, peer: u64, voters: &[u64]) -> bool {
-        let is_older = |voter: u64| voter != self.own_id && !self.knows_signals(voter);
-        let reached =
-            voters.iter().filter(|voter| is_older(**voter) || self.round_trip(peer, **voter).is_some());
+        let reached = voters.iter().filter(|voter| self.round_trip(peer, **voter).is_some());
         self.report(peer).is_some() && reached.count() <= voters.len() / 2
     }
 

@@ -155,7 +155,7 @@ impl Peers {
         // Members come and go for years.
         self.last_heard.retain(|id, _| node.is_member(*id));
         self.links.retain(|id| node.is_member(id));
-        self.links.tick(node.ticks(), disk.recent_write(), &self.last_heard);
+        self.links.tick(node.ticks(), disk.recent_write());
     }
 
     /// See [`Stalls::tick`].

@@ -45,7 +45,7 @@ impl Stalls {
     pub(crate) fn tick(&mut self, node: &RaftNode, links: &Links, waiting: Vec<(u64, u64)>) {
         let mut before = std::mem::take(&mut self.waits);
         for (peer, progress) in waiting {
-            if links.knows_signals(peer) && !links.is_unanswered(peer) {
+            if links.has_pinged(peer) && !links.is_unanswered(peer) {
                 let same = before.remove(&peer).filter(|wait| wait.progress == progress);
                 self.waits
                     .insert(peer, same.unwrap_or(Wait { progress, since: node.ticks(), has_broken: false }));

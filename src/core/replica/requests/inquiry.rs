@@ -8,7 +8,6 @@ use crate::proto::peer::RequestNumbers;
 use crate::proto::peer::signal::Kind;
 use crate::replica::effects::Effects;
 use crate::replica::node::RaftNode;
-use crate::replica::peers::Peers;
 use crate::replica::requests::pending::Pending;
 use crate::replica::ttl::renewals::{is_urgent_request, renewed_lease};
 use std::time::Duration;
@@ -18,21 +17,12 @@ use std::time::Duration;
 pub(super) fn ask_about_late_writes(
     pending: &mut Pending,
     node: &RaftNode,
-    peers: &Peers,
     effects: &mut Effects,
     now: Duration,
     patience: Duration,
 ) -> Option<Batch> {
-    let (status, session, timeout) = (node.status(), pending.session(), node.config().election_timeout());
+    let (status, session) = (node.status(), pending.session());
     if status.leader == 0 {
-        return None;
-    }
-
-    // An older program knows no inquiries, so it gets copies.
-    if !status.leads && !peers.links().knows_signals(status.leader) {
-        for request in pending.take_late(now, timeout) {
-            pending.resend(request.number);
-        }
         return None;
     }
 

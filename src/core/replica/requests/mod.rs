@@ -291,7 +291,7 @@ impl Requests {
         self.pending.tick(now, |token, was_sent| effects.fail(token, reason(was_sent)));
         self.reads.tick(now, |token| effects.fail(token, reason(node.status().leader != 0)));
         let patience = self.tick_load(node, peers, now);
-        inquiry::ask_about_late_writes(&mut self.pending, node, peers, effects, now, patience)
+        inquiry::ask_about_late_writes(&mut self.pending, node, effects, now, patience)
     }
 
     /// See [`Load::tick`].

@@ -3,15 +3,14 @@
 //! A change has the next revision, and the users and roles that differ. Of two changes that were made at
 //! the same time, the second one has no effect, and its member makes the change again on the new state.
 //!
-//! Before command version 5, a change contains all users and roles. So does each change that enables
-//! authentication, because an archive gets no passwords while it is disabled; see `archived`.
+//! A change that enables authentication contains all users and roles, because an archive gets no passwords
+//! while it is disabled; see `archived`. In logs before command version 5, each change does.
 
 use crate::auth::{Auth, TokenChange, TokenHash, Tokens, User};
 use crate::proto::command::request::Body;
 use crate::proto::{command, state};
 use crate::replica::state::State;
 use crate::replica::state::roles::{decode_edit, decode_role, encode_edit, encode_role};
-use crate::replica::state::version::AUTH_CHANGES_VERSION;
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
 use prost::Message as _;
@@ -33,9 +32,6 @@ impl State {
     /// Returns the request that makes `next` the users and roles. It must be the result of
     /// [`Auth::changed`] for this state or an earlier one.
     pub(crate) fn auth_request(&self, next: &Auth) -> Body {
-        if self.enabled_version < AUTH_CHANGES_VERSION {
-            return Body::Auth(encode(next));
-        }
         match next.revision.checked_sub(self.auth.revision) {
             // Others were faster. No revision is followed by 0, so this change has no effect.
             None | Some(0) => Body::AuthChange(command::AuthChange::default()),
@@ -223,7 +219,7 @@ mod tests {
     type Change = fn(&mut Auth) -> Result<(), AuthError>;
 
     /// Authentication is enabled. Each user has a role of the same name, and the first ten have a token.
-    fn state(enabled_version: u32, users: usize) -> State {
+    fn state(users: usize) -> State {
         let (mut auth, mut tokens) =
             (Auth { revision: 1, enabled: true, ..Auth::default() }, Tokens::default());
         auth.create_user(ROOT, Some("hash".into()), None).unwrap();
@@ -236,7 +232,7 @@ mod tests {
             }
         }
         let founding = State::founding(7, [(1, MemberInfo::default())].into(), LIMITS);
-        State { enabled_version, auth: auth.into(), tokens: tokens.into(), ..founding }
+        State { auth: auth.into(), tokens: tokens.into(), ..founding }
     }
 
     fn apply(state: &mut State, body: Body) -> bool {
@@ -260,12 +256,11 @@ mod tests {
             Auth::disable,
             |auth| auth.enable(Permissions::all()),
         ];
-        let (mut old, mut new) = (state(4, 100), state(5, 100));
+        let (mut old, mut new) = (state(100), state(100));
         for (number, change) in changes.into_iter().enumerate() {
             let (next, ()) = new.auth.changed(change).unwrap();
             let (whole, body, digest) =
-                (old.auth_request(&next), new.auth_request(&next), new.store.digest());
-            assert!(matches!(whole, Body::Auth(_)));
+                (Body::Auth(encode(&next)), new.auth_request(&next), new.store.digest());
             assert_eq!(body == whole, number == 8, "only enabling logs all users");
             assert!(body == whole || body.encoded_len() < 300, "{body:?}");
 
@@ -281,7 +276,7 @@ mod tests {
 
     #[test]
     fn records_hold_ten_thousand_users() {
-        let state = state(5, 10_000);
+        let state = state(10_000);
         let records: Vec<_> = state.clone().into_records().collect();
         assert!(State::from_records(&records, LIMITS).unwrap().auth == state.auth);
         assert!(state.auth.changed(|auth| auth.create_role("more", Permissions::all())).is_ok());

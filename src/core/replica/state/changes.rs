@@ -70,7 +70,7 @@ impl State {
             ChangeKind::Add => {
                 info.peer_urls.clone_from(&change.peer_urls);
                 info.standby = change.standby;
-                // Older programs add the machines that join with the token in the same way.
+                // Earlier logs add the machines that join with the token in the same way.
                 if change.standby && self.enabled_version >= HEALING_VERSION {
                     info.standby_kind = StandbyKind::Manual;
                 }
@@ -191,11 +191,15 @@ impl State {
     /// # Errors
     /// A newer program wrote the state or an entry, or an entry is invalid.
     pub fn replay(&mut self, entries: &[Entry]) -> Result<(), String> {
-        self.try_replay(entries).map_err(|error| error.to_string())
+        self.replay_with(&CommandVersions::default(), entries).map_err(|error| error.to_string())
     }
 
-    fn try_replay(&mut self, entries: &[Entry]) -> Result<(), FatalError> {
-        CommandVersions::default().check_all(self, entries)?;
+    /// Like [`Self::replay`], for a program with these command versions.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn replay_with(&mut self, versions: &CommandVersions, entries: &[Entry]) -> Result<(), FatalError> {
+        versions.check_all(self, entries)?;
         for entry in entries.iter().filter(|entry| entry.index > self.applied.index).collect::<Vec<_>>() {
             if entry.get_entry_type() == EntryType::EntryNormal {
                 self.apply(entry)?;

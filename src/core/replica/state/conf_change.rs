@@ -23,9 +23,7 @@ pub(crate) fn encode(change: MemberChange) -> Change {
         }
         MemberChange::Promote { id } => of(ChangeKind::Promote, id),
         MemberChange::Join { id, peer_urls, newcomer, zone } => {
-            // A leader with 0.5.0 reads `declines_vote` from the description.
-            let description =
-                Some(Description { zone, declines_vote: newcomer.declines_vote, ..Description::default() });
+            let description = Some(Description { zone, ..Description::default() });
             Change { peer_urls, newcomer: Some(newcomer), description, ..of(ChangeKind::Join, id) }
         }
         MemberChange::Describe { id, description } => {

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The command version that brings self-healing.
-pub const HEALING_VERSION: u32 = 5;
+pub(super) const HEALING_VERSION: u32 = 5;
 
 /// The command version in which a full cluster has a place for a missing zone, and stays full without self-healing.
-pub(crate) const PLACES_VERSION: u32 = 7;
+pub(super) const PLACES_VERSION: u32 = 7;
 
 /// The command version in which a full cluster has a place for each machine of its list.
-pub(crate) const LIST_VERSION: u32 = 8;
+const LIST_VERSION: u32 = 8;
 
 /// The settings of self-healing. They are the same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

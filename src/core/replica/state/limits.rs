@@ -8,9 +8,6 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// The command version that limits need. It also brings v3 keys below `/_etcd`, and wall clocks in the log.
-pub const LIMITS_VERSION: u32 = 3;
-
 /// Maximum number of quotas, and of rates. All members must use the same value.
 pub const LIMITS_MAX: usize = 1_000;
 

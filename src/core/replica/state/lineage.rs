@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The command version that records foundings.
-pub const FOUNDINGS_VERSION: u32 = 8;
+pub(crate) const FOUNDINGS_VERSION: u32 = 8;
 
 /// The foundings of a member, and how far it has got.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

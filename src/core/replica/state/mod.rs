@@ -296,7 +296,7 @@ impl State {
 
     fn write_v2(&mut self, write: &Write, changes: &mut Changes) -> Result<Arc<Event>, StoreError> {
         self.store.begin_request(&write.user);
-        self.store.remember_ttls(self.restarts_ttls());
+        self.store.remember_ttls(self.enabled_version >= version::RESTARTS_VERSION);
         let outcome = match codec::decode(write) {
             _ if self.lacks_current_rights(write) => Err(self.rights_changed()),
             Some(_) if self.is_migrating() => Err(self.in_migration()),
@@ -308,8 +308,8 @@ impl State {
         Ok(event)
     }
 
-    /// A new cluster uses the newest version that all its members support. But a member that is first
-    /// started much later must not finish an upgrade.
+    /// A new cluster uses the newest version that all its members support. Stored logs of version 1 can
+    /// lack the announcement of an initial member.
     fn enable_first_version(&mut self) {
         if self.members.values().all(|info| info.command_version > 0) {
             self.enable_version(self.supported_version());
@@ -373,13 +373,9 @@ impl State {
         self.members.values().map(|info| info.command_version).min().unwrap_or(0).max(1)
     }
 
-    /// Whether [`Entry::restart_ttls`] may be used.
-    pub(crate) fn restarts_ttls(&self) -> bool {
-        self.enabled_version >= version::RESTARTS_VERSION
-    }
-
-    /// Returns the newest command version that may be used.
+    /// Returns the newest command version that a request may need. Below the baseline, requests wait at the
+    /// leader until it has raised the version.
     pub fn usable_version(&self) -> u32 {
-        self.enabled_version.max(1)
+        self.enabled_version.max(version::BASELINE_VERSION)
     }
 }

@@ -50,7 +50,7 @@ fn step(number: u64, wall_ms: u64) -> u64 {
 }
 
 impl State {
-    /// Raises the numbers. `wall_ms` is the time since 1970, or 0 for a step that needs no clock.
+    /// Raises the numbers. `wall_ms` is the time since 1970.
     pub fn renumber(&mut self, which: Renumbering, wall_ms: u64) {
         self.raise_numbers(which, |number| step(number, wall_ms));
     }

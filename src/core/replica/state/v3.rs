@@ -1,8 +1,6 @@
 //! Turns the v3 API on, and applies its commands.
 //!
-//! v3 does not start with the entry that enables its command version: a member that was just put back
-//! to the older program applies that entry too. The leader starts it with the next entry, which that
-//! program rejects.
+//! v3 starts with an entry that says so, which the leader proposes as soon as the state allows it.
 
 use super::{State, codec_v3};
 use crate::proto::command::WriteV3;

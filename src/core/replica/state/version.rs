@@ -5,6 +5,9 @@
 //! that are down. Until then, nobody can use its commands, and all members can go back to the older
 //! program. A new cluster enables the newest version that all its members support.
 //!
+//! A running cluster has at least [`BASELINE_VERSION`]. Stored data can have less, and its entries are
+//! applied by the rules of their time. The leader then raises the version, see `leader::bootstrap`.
+//!
 //! The enabled version is part of the replicated state. An older program refuses a data directory, a
 //! snapshot and the connections of members with a newer state. Each entry also contains the version that
 //! it needs. An older member rejects the entry, because its state would diverge if it skipped it.
@@ -12,13 +15,9 @@
 //! To add a command, increase [`COMMAND_VERSION`], and return the new version for it from
 //! [`CommandVersions::needed_by`].
 
-use super::healing::HEALING_VERSION;
-use super::limits::LIMITS_VERSION;
-use super::v3::V3_VERSION;
 use super::{State, conf_change};
-use crate::proto::command::limit_change::Limit;
 use crate::proto::command::request::Body;
-use crate::proto::command::{ChangeKind, Entry, LimitChange, Request};
+use crate::proto::command::{Entry, Request};
 use crate::replica::fatal::FatalError;
 use prost::Message as _;
 use raft::eraftpb;
@@ -27,15 +26,15 @@ use raft::eraftpb::EntryType;
 /// The newest command version that this program supports.
 pub const COMMAND_VERSION: u32 = 8;
 
-/// The command version that records the user and the time of each change. It also brings limits for the
-/// leases and bytes of a user, and the renumbering of restored clusters.
-pub const ORIGINS_VERSION: u32 = 4;
+/// The lowest command version with which a cluster serves requests.
+pub const BASELINE_VERSION: u32 = 8;
 
-/// The command version whose log contains only the users and roles that have changed.
-pub const AUTH_CHANGES_VERSION: u32 = 5;
+/// The command version that records the user and the time of each change, and the renumbering of a
+/// restored cluster.
+pub(super) const ORIGINS_VERSION: u32 = 4;
 
 /// The command version in which keys remember a short TTL, so that it can begin again after an outage.
-pub(crate) const RESTARTS_VERSION: u32 = 6;
+pub(super) const RESTARTS_VERSION: u32 = 6;
 
 /// The command versions of a program.
 #[derive(Clone, Copy, Debug)]
@@ -98,30 +97,9 @@ impl CommandVersions {
 /// Returns the version that a request of this program needs.
 fn needed_by(body: &Body) -> u32 {
     match body {
-        Body::Write(write) if !write.user.is_empty() => ORIGINS_VERSION,
-        Body::WriteV3(write) if !write.user.is_empty() => ORIGINS_VERSION,
-        Body::Limit(LimitChange { limit: Some(Limit::Rate(rate)) })
-            if rate.bytes_per_second > 0 || rate.leases > 0 =>
-        {
-            ORIGINS_VERSION
-        }
-        Body::Change(change) if change.kind >= ChangeKind::Join as i32 || change.reason != 0 => {
-            HEALING_VERSION
-        }
-        Body::Limit(_) => LIMITS_VERSION,
-        Body::WriteV3(write) if write.puts_reserved => LIMITS_VERSION,
-        Body::Auth(auth) if auth.has_added_root => LIMITS_VERSION,
-        Body::AuthChange(_) => AUTH_CHANGES_VERSION,
-        Body::Tokens(_) => 2,
-        Body::Auth(auth) if auth.roles.iter().any(|role| !role.ranges.is_empty()) => 2,
-        Body::Write(_)
-        | Body::Announce(_)
-        | Body::Change(_)
-        | Body::Refusal(_)
-        | Body::Auth(_)
-        | Body::EnableVersion(_)
-        | Body::Migration(_) => 1,
-        Body::WriteV3(_) => V3_VERSION,
+        // These raise a cluster to the baseline, so its leader must accept them before.
+        Body::Announce(_) | Body::EnableVersion(_) => 1,
+        _ => BASELINE_VERSION,
     }
 }
 
@@ -134,23 +112,4 @@ pub struct Unreadable {
     pub needs: u32,
     /// Why it cannot be applied.
     pub reason: String,
-}
-
-#[cfg(test)]
-#[test]
-fn what_an_older_version_would_apply_differently_needs_a_newer_one() {
-    use crate::proto::command::{Auth, AuthChange, Rate, Write, WriteV3};
-    for (body, version) in [
-        (Body::Write(Write { user: "u".into(), ..Write::default() }), 4),
-        (Body::WriteV3(WriteV3 { user: "u".into(), ..WriteV3::default() }), 4),
-        (Body::Limit(LimitChange { limit: Some(Limit::Rate(Rate { leases: 1, ..Rate::default() })) }), 4),
-        (Body::Limit(LimitChange::default()), 3),
-        (Body::WriteV3(WriteV3 { puts_reserved: true, ..WriteV3::default() }), 3),
-        (Body::WriteV3(WriteV3::default()), 2),
-        (Body::Auth(Auth { has_added_root: true, ..Auth::default() }), 3),
-        (Body::Auth(Auth::default()), 1),
-        (Body::AuthChange(AuthChange::default()), 5),
-    ] {
-        assert_eq!(needed_by(&body), version, "{body:?}");
-    }
 }

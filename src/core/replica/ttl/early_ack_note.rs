@@ -15,7 +15,7 @@ use raft::eraftpb::Message;
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// Stands for the term and the time of a report if they are unknown, as in the votes of older programs.
+/// Stands for the term and the time of a report if they are unknown.
 const UNDATED: (u64, u64) = (0, 0);
 
 /// What a member finds on its disk when it starts.
@@ -85,7 +85,7 @@ impl EarlyAckNote {
         }
         // A ping from before the start of this process may be older than the note that it has forgotten.
         // Such a ping is not confirmed either: without its date, an older ping could withdraw the note.
-        if self.is_assumed() && ping.receiver_session.is_some_and(|addressed| addressed != session) {
+        if self.is_assumed() && ping.receiver_session() != session {
             return false;
         }
         self.newest = (term, ping.sent_micros);
@@ -169,7 +169,7 @@ mod tests {
             (open((6, 100)), settled((5, 900)), true, "a later leader has made them"),
             (open((5, 100)), open((5, 100)), true, "both have the same report"),
             (open((5, 100)), settled((5, 100)), true, "the order is unknown"),
-            (EarlyAckNote::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
+            (EarlyAckNote::new(true), settled((6, 900)), true, "one has forgotten"),
             (open((5, 100)), EarlyAckNote::new(false), true, "one has never heard a leader"),
             (settled((5, 100)), EarlyAckNote::new(false), false, "nobody knows of early acknowledgements"),
         ] {

@@ -26,8 +26,6 @@
 //! state shows that, unless commits take longer than the TTL. Then an earlier renewal of this leader, which
 //! is in the log before that expiry, is the proof.
 //!
-//! The leader acknowledges nothing early while a voter may run a release that does not know these rules.
-//!
 //! A keep-alive also waits for the disks if the next leader would not restart its lease: the TTL is
 //! above 60 s, or was restarted twice since its last renewal, or the unapplied entries use up its restarts.
 //! And it waits if the leader's disk stopped just before it had stored the grant of the lease, or a change
@@ -39,9 +37,7 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry, Request};
 use crate::proto::peer::Renewed;
 use crate::replica::node::RaftNode;
-use crate::replica::peers::Peers;
 use crate::replica::state::State;
-use crate::replica::state::version::ORIGINS_VERSION;
 use crate::replica::ttl::early_ack_report::EarlyAckReport;
 use crate::replica::ttl::leader_clock::Reading;
 use crate::replica::ttl::revocations::Revocations;
@@ -182,25 +178,16 @@ impl EarlyAcks {
     }
 
     /// Opens early acknowledgements for the renewals that are not applied after half a tick.
-    pub(super) fn tick(
-        &mut self,
-        node: &RaftNode,
-        peers: &Peers,
-        report: &mut EarlyAckReport,
-        now: Duration,
-    ) {
+    pub(super) fn tick(&mut self, node: &RaftNode, report: &mut EarlyAckReport, now: Duration) {
         let config = node.config();
         self.waiting.retain(|late| now < late.arrived + config.request_timeout);
         self.renewed_until.retain(|_, deadline| *deadline >= node.state().time);
         self.revocations.on_applied(node.applied());
 
-        let knows_rules = |id: &u64| *id == node.id() || peers.links().knows_signals(*id);
-        if are_known_to_all(node.state()) || node.voters().iter().all(knows_rules) {
-            for late in &mut self.waiting {
-                if late.announced.is_none() && now >= late.arrived + config.tick / 2 {
-                    late.announced = Some(now);
-                    report.announce(late.index);
-                }
+        for late in &mut self.waiting {
+            if late.announced.is_none() && now >= late.arrived + config.tick / 2 {
+                late.announced = Some(now);
+                report.announce(late.index);
             }
         }
     }
@@ -233,12 +220,6 @@ impl EarlyAcks {
         }
         answers
     }
-}
-
-/// Whether every member reports late keep-alives and notes early acknowledgements. The programs that support this
-/// command version do, so it also holds for a member that has not been heard yet.
-pub(super) fn are_known_to_all(state: &State) -> bool {
-    state.enabled_version >= ORIGINS_VERSION
 }
 
 /// The lease of a keep-alive that would succeed in this state.

@@ -9,21 +9,13 @@ use crate::replica::ttl::early_acks::EarlyAcks;
 use crate::replica::ttl::leader_clock::LeaderClock;
 use crate::replica::ttl::outage::{AwaitedMachines, StallDetector};
 use crate::replica::ttl::shortest_ttl::ShortestTtl;
+use crate::store::ClusterTime;
 use crate::store::v3::Lease;
-use crate::store::{ClusterTime, RESTARTED_TTL_MAX};
 use std::time::Duration;
 
 /// A new leader expires no keys for this many ticks, so that the other members can send it the renewals
 /// that they hold.
 const EXPIRY_GRACE_TICKS: u32 = 2;
-
-/// How a leader lets the short TTLs begin again.
-pub(crate) enum Restart {
-    /// With [`Entry::restart_ttls`].
-    All,
-    /// With keep-alives for these leases, which all command versions have. The list can be empty.
-    Leases(Vec<i64>),
-}
 
 /// The TTLs and leases in one term of this leader.
 #[derive(Debug)]
@@ -110,7 +102,7 @@ impl Lessor {
     /// This leader has appended an entry to its log.
     pub(crate) fn on_proposed(&mut self, node: &RaftNode, entry: &Entry) {
         assert!(entry.time_ms >= node.state().time.0, "cluster time never decreases along the log");
-        self.shortest_ttl.on_proposed(node.last_index(), entry, node.state());
+        self.shortest_ttl.on_proposed(node.last_index(), entry);
         self.clock.on_proposed(node.last_index());
         self.early_acks.on_proposed(node.last_index(), entry);
         if entry.batches.is_empty() {
@@ -152,10 +144,10 @@ impl Lessor {
         self.shortest_ttl
             .forget_before(state.next_deadline().map_or(state.time, |next| next.min(state.time)));
         self.machines.take_if(|machines| machines.is_over(node, peers, now));
-        if self.stalls.tick(node, self.report.is_restarting(node.applied()), now) && state.restarts_ttls() {
+        if self.stalls.tick(node, self.report.is_restarting(node.applied()), now) {
             self.report.require_restart();
         }
-        self.early_acks.tick(node, peers, &mut self.report, now);
+        self.early_acks.tick(node, &mut self.report, now);
         self.report.is_open(node.applied())
     }
 
@@ -172,22 +164,12 @@ impl Lessor {
         &mut self.early_acks
     }
 
-    /// The restart that this leader must propose. Nothing may expire before that.
-    pub(crate) fn due_restart(&self, node: &RaftNode, now: Duration) -> Option<Restart> {
-        if !self.report.must_restart() {
-            return None;
-        }
-        let (state, time) = (node.state(), self.clock.read(now));
-        if state.restarts_ttls() && state.next_deadline().is_some() {
-            return Some(Restart::All);
-        }
-        let short = state.store.leases().filter(|lease| lease.ttl <= RESTARTED_TTL_MAX.into());
-        // After a swap from etcd, a lease can have more than its TTL left. A renewal would shorten it.
-        let gains = |lease: &Lease| lease.deadline <= time.plus(lease.ttl.unsigned_abs() * 1000);
-        Some(Restart::Leases(short.filter(gains).map(|lease| lease.id).collect()))
+    /// Whether this leader must let the short TTLs begin again. Nothing may expire before that.
+    pub(crate) fn must_restart(&self) -> bool {
+        self.report.must_restart()
     }
 
-    /// The last entries of this leader contain that restart.
+    /// The last entry of this leader contains that restart.
     pub(crate) fn on_restarted(&mut self, node: &RaftNode) {
         self.report.on_restart_proposed(node.last_index(), node.applied());
     }

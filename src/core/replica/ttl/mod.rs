@@ -43,7 +43,6 @@
 //!
 //! Renewals fail while the cluster stores no writes, and their clients may not repeat them. So the leader
 //! *restarts* the short TTLs with one entry, before anything else expires (`outage`, `store::restart`).
-//! Before command version 6, it renews only the leases, and only if the note of a voter asks for that.
 //!
 //! # When the disks hang
 //!
@@ -123,8 +122,8 @@ impl Ttl {
     ) -> Lessor {
         let (term, state) = (node.status().term, node.state());
         assert_eq!(state.applied.term, term, "a leader starts its clock after its first entry");
-        let must_restart = self.early_ack_note.has_open_early_acks()
-            || (state.restarts_ttls() && outage::preceded_election(node, last_contact, now));
+        let must_restart =
+            self.early_ack_note.has_open_early_acks() || outage::preceded_election(node, last_contact, now);
         let clock = self.clock.lead(term, state.time, now);
         let machines = recovery.and_then(|recovery| AwaitedMachines::after(recovery, clock.read(now), now));
         Lessor::new(node, clock, must_restart, machines, now)

@@ -3,9 +3,8 @@
 //! The store knows deadlines, but not the TTLs of keys. So the leader notes those that it proposes.
 
 use crate::proto::command::request::Body;
-use crate::proto::command::{Entry, write_v3};
+use crate::proto::command::{Entry, WriteV3, write_v3};
 use crate::replica::state::State;
-use crate::replica::ttl::early_acks;
 use crate::replica::ttl::leader_clock::AwaitedTtls;
 use crate::store::{ClusterTime, Store};
 use std::collections::BTreeMap;
@@ -53,23 +52,16 @@ impl ShortestTtl {
         Self { inherited_at: store.next_deadline().map(|_| now), ..Self::default() }
     }
 
-    pub(crate) fn on_proposed(&mut self, index: u64, entry: &Entry, state: &State) {
+    pub(crate) fn on_proposed(&mut self, index: u64, entry: &Entry) {
         let time = ClusterTime(entry.time_ms);
-        let ms = |seconds: i64| seconds.unsigned_abs().saturating_mul(1_000);
         for request in entry.batches.iter().flat_map(|batch| &batch.requests) {
             match &request.body {
                 Some(Body::Write(write)) if write.ttl_plus_one > 0 => {
                     self.renewals.note(index, time, write.ttl_plus_one - 1);
                 }
-                Some(Body::WriteV3(write)) => match &write.command {
-                    Some(write_v3::Command::Grant(grant)) => self.grants.note(index, time, ms(grant.ttl)),
-                    Some(write_v3::Command::KeepAlive(id)) if !early_acks::are_known_to_all(state) => {
-                        if let Some(lease) = state.store.lease(*id) {
-                            self.renewals.note(index, time, ms(lease.ttl));
-                        }
-                    }
-                    _ => {}
-                },
+                Some(Body::WriteV3(WriteV3 { command: Some(write_v3::Command::Grant(grant)), .. })) => {
+                    self.grants.note(index, time, grant.ttl.unsigned_abs().saturating_mul(1_000));
+                }
                 _ => {}
             }
         }
@@ -84,8 +76,7 @@ impl ShortestTtl {
 
     /// Lower bounds of the TTLs that have not run out in this state.
     pub(crate) fn awaited(&self, state: &State) -> AwaitedTtls {
-        let needs_commits = state.store.ttl_count() > 0 || !early_acks::are_known_to_all(state);
-        self.awaited_at(state.applied.index, state.time, needs_commits)
+        self.awaited_at(state.applied.index, state.time, state.store.ttl_count() > 0)
     }
 
     /// `needs_commits` says whether the renewal of anything inherited may need a commit.

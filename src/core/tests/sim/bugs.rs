@@ -69,29 +69,29 @@ pub enum Bug {
     RevisionSplit,
     /// Progress is reported while events are still queued (etcd before 3.5.8).
     ProgressOvertakesEvents,
-    /// A stream of keep-alives renews at most 64 leases at a time (Quorate 0.2.0).
+    /// A stream of keep-alives renews at most 64 leases at a time.
     FewRenewalsAtOnce,
-    /// A member is healthy as soon as it has caught up, although a dead machine has a vote (Quorate 0.4.0).
+    /// A member is healthy as soon as it has caught up, although a dead machine has a vote.
     HealthyAtOnce,
-    /// A forwarder passes its clients to whatever has the address of its member (Quorate 0.4.0).
+    /// A forwarder passes its clients to whatever has the address of its member.
     ForwarderTrustsAddress,
-    /// A full cluster makes no room for a machine of a missing zone (Quorate 0.4.0).
+    /// A full cluster makes no room for a machine of a missing zone.
     PlacesIgnoreZones,
-    /// A machine tells systemd to go on after it has waited for a silent discovery service (Quorate 0.5.0).
+    /// A machine tells systemd to go on after it has waited for a silent discovery service.
     ReadyWithoutToken,
-    /// A probation ends after three election timeouts in which all voters answer (Quorate 0.5.0).
+    /// A probation ends after three election timeouts in which all voters answer.
     ProbationTimesOut,
-    /// A full cluster drops a living standby for a machine of a missing zone (Quorate 0.5.0).
+    /// A full cluster drops a living standby for a machine of a missing zone.
     StandbyEvicted,
     /// A voter takes the silence of another one for an objection, and suspends itself.
     SilentVoterObjects,
-    /// `-force-new-cluster` removes all other members at each start (Quorate 0.6.0).
+    /// `-force-new-cluster` removes all other members at each start.
     FlagActsAtEachStart,
-    /// Two foundings with the same settings cannot be told apart (Quorate 0.6.0).
+    /// Two foundings with the same settings cannot be told apart.
     FoundingsAlike,
-    /// Only the recovered member can show its recovery to the lost voters (Quorate 0.7.0).
+    /// Only the recovered member can show its recovery to the lost voters.
     OnlySurvivorProves,
-    /// Nearly full disks make all members refuse renewals, but keys still expire (Quorate 0.8.0).
+    /// Nearly full disks make all members refuse renewals, but keys still expire.
     TimeRunsWithoutRenewals,
 }
 
@@ -187,9 +187,7 @@ impl Options {
                 let calm = self.with_errors(3 * seed);
                 Self { errors: calm.errors.map(|it| Errors { first: Error::LosesQuorum, ..it }), ..calm }
             }
-            Bug::TimeRunsWithoutRenewals => {
-                Self { shortage_every_ms: 10_000, has_older_followers: false, ..self }
-            }
+            Bug::TimeRunsWithoutRenewals => Self { shortage_every_ms: 10_000, ..self },
             _ => self,
         };
         // Accidents would switch off the invariants that must find the bug.

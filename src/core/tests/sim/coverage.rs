@@ -75,7 +75,6 @@ const REQUIRED: &[&str] = &[
     "fsync failed",
     "hand-overs",
     "heartbeats failed with low space",
-    "heartbeats refused by an older member",
     "heartbeats with low space",
     "histories cleared",
     "install torn",

@@ -50,9 +50,7 @@ excuses! {
     RefusedCopy: "The leader has refused a write that the network has duplicated. The other copy may be applied.",
         [Faults 2, Restored 2, ShortMemory 2, Fleet 2];
 
-    // What a client may lose, see `world::bootstrap`, `world::services` and `world::ledger`.
-    OlderBootstrap: "A member with an older binary took part in the bootstrap. Writes are not protected from another one.",
-        [Faults 26, Restored 26, ShortMemory 26];
+    // What a client may lose, see `world::services` and `world::ledger`.
     HeartbeatsLost: "A service expires, because the network has lost or delayed requests of its member.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     ServiceOfLiar: "A service expires, because its member has lied, and the leader has stopped talking to it.",
@@ -131,8 +129,6 @@ excuses! {
         [Group 1];
     ZoneAnnouncedLate: "Just after the bootstrap, a vote moves to a zone whose voter has not announced its zone yet.",
         [Group 1];
-    OlderStandbyWaits: "A zone has only standbys with 0.8.0. It gets no vote until they are upgraded.",
-        [Group 10];
     ZoneFailedDuringTransfer: "A zone fails while it has two of four votes. It gets its power back.",
         [Group 2];
 

@@ -11,7 +11,7 @@
 //! SIM_SEED=n cargo test --test sim one_seed -- --nocapture
 //! ```
 //!
-//! Only `tests/run release` runs all seeds, with `SIM_ALL_SEEDS=1`, and so checks that each rare event occurs.
+//! Only `tests/run optimized` runs all seeds, with `SIM_ALL_SEEDS=1`, and so checks that each rare event occurs.
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.

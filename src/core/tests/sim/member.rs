@@ -22,6 +22,14 @@ pub struct Arrived {
     pub begun: Option<RaftStatus>,
 }
 
+/// The binary of a member. Runs with upgrades have two, of which only the newer one supports in-order creation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    Present,
+    Older,
+    Newer,
+}
+
 /// Times without another unit are in milliseconds of the simulation, and the same for all members.
 pub struct Member {
     pub id: u64,
@@ -68,8 +76,7 @@ pub struct Member {
     pub removed: bool,
     /// The last survey contained a false report that no other member can outvote.
     pub deceived: bool,
-    /// The member runs the newer of two program versions.
-    pub upgraded: bool,
+    pub program: Program,
     /// Its settings have `-force-new-cluster`.
     pub has_flag: bool,
     /// The process restarts for `quorate recover`.
@@ -124,7 +131,7 @@ impl Member {
             late_surveys: vec![],
             removed: false,
             deceived: false,
-            upgraded: true,
+            program: Program::Present,
             has_flag: false,
             must_recover: None,
             shown_disputes: BTreeSet::new(),
@@ -139,14 +146,17 @@ impl Member {
         }
     }
 
-    /// Returns the commands that the member's program supports. The older program does not support
-    /// in-order creation, the v3 API and limits.
+    /// Returns the commands that the member's program supports.
     pub fn versions(&self) -> CommandVersions {
         let needed_by = |body: &Body| match body {
-            Body::Write(write) if write.operation() == Operation::CreateInOrder => 2,
+            Body::Write(write) if write.operation() == Operation::CreateInOrder => COMMAND_VERSION + 1,
             other => (CommandVersions::default().needed_by)(other),
         };
-        CommandVersions { newest: if self.upgraded { COMMAND_VERSION } else { 1 }, needed_by }
+        match self.program {
+            Program::Present => CommandVersions::default(),
+            Program::Older => CommandVersions { newest: COMMAND_VERSION, needed_by },
+            Program::Newer => CommandVersions { newest: COMMAND_VERSION + 1, needed_by },
+        }
     }
 
     pub fn is_wiped(&self) -> bool {

@@ -66,8 +66,8 @@ pub struct Options {
     pub faulty_follower: bool,
     /// Average time between two copies of a disk, or restores from a copy; 0 means never.
     pub restore_every_ms: u64,
-    /// Members start with an older program that does not support in-order creation. A restart can
-    /// upgrade them, or go back until the operator finishes the upgrade.
+    /// Members start with data of command version 1, and with an older program that does not support in-order
+    /// creation. A restart can upgrade them, or go back until the operator finishes the upgrade.
     pub upgrades: bool,
     /// Average time between two accidents, see `world::accidents`; 0 means never.
     pub accident_every_ms: u64,
@@ -85,8 +85,6 @@ pub struct Options {
     pub false_refusal_every_ms: u64,
     /// Average time between two periods in which several disks fill up; 0 means never.
     pub shortage_every_ms: u64,
-    /// Every second member treats low disk space as 0.8.0 does, see `world::services`.
-    pub has_older_followers: bool,
     /// Maximum time to build the state of a snapshot, see `world::memory`. With 0, no member drops its keys.
     pub load_ms: u64,
     /// Average time between two periods in which a member holds entries; 0 means never.
@@ -275,7 +273,6 @@ impl Options {
             false_refusal_every_ms: pick(&[0, 0, 500, 3_000]),
             read_failure_percent: pick(&[0, 0, 10]) as u32,
             shortage_every_ms: pick(&[0, 0, 0, 10_000]),
-            has_older_followers: pick(&[0, 0, 1]) == 1,
             history_bytes: pick(&[500, 1 << 20, 1 << 20]) as usize,
             users_every_ms: pick(&[0, 1_000]),
             has_bulk: pick(&[0, 0, 0, 1]) == 1,

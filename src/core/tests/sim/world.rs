@@ -45,7 +45,7 @@ use crate::excuses::{Excuse, Excuses};
 use crate::invariants::Invariants;
 use crate::invariants::ttl::TimesToLive;
 use crate::invariants::watches::Watcher;
-use crate::member::Member;
+use crate::member::{Member, Program};
 use crate::network::{Network, Packet, Wire};
 use crate::options::Options;
 use crate::trace::Trace;
@@ -120,14 +120,15 @@ impl World {
                 },
             )
         });
-        let state = State::founding(7, infos.collect(), history_limits(&options));
+        let state =
+            bootstrap::first_state(&options, State::founding(7, infos.collect(), history_limits(&options)));
         let drift = options.drift_permille;
         let members: Vec<Member> = (1..=options.members)
             .map(|id| {
                 let rate = rng.random_range(1_000 - drift..=1_000 + drift);
                 let state = v3::loaded_by(&options, id, &state);
                 let mut member = Member::new(id, Disk::founding(&state, options.bug), rate);
-                member.upgraded = !options.upgrades;
+                member.program = if options.upgrades { Program::Older } else { Program::Present };
                 member
             })
             .collect();

@@ -81,7 +81,7 @@ fn url_of(address: u64) -> String {
 struct World {
     rng: ChaCha8Rng,
     now: u64,
-    /// Whether the machines register as 0.8.0 does.
+    /// Whether the machines register as etcd does.
     is_old: bool,
     is_traced: bool,
     is_calm: bool,

@@ -5,7 +5,6 @@ use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::Consistency;
-use crate::replica::AUTH_CHANGES_VERSION;
 use hyper::Request;
 use std::sync::Arc;
 
@@ -40,9 +39,6 @@ pub(crate) async fn change_users<T, E: From<AuthError> + From<Refusal>>(
     loop {
         let auth = check_root(app, caller).await?.auth;
         let (next, result) = auth.changed(&change)?;
-        if app.member.summary().enabled_version < AUTH_CHANGES_VERSION {
-            auth.check_before_upgrade(&next)?;
-        }
         if app.member.change_auth(next).await.map_err(Refusal::from)? {
             return Ok(result);
         }

@@ -42,7 +42,7 @@ impl WatchHeaders {
             accepts_event_stream: event_stream::is_accepted(headers),
             last_event_id: number(ErrorCode::IndexNaN, "Last-Event-ID", id.map(HeaderValue::as_bytes)),
             accepts_trailers: headers.get_all(TE).iter().any(is_trailers),
-            resumes: resuming::resumes_watches(headers),
+            resumes: resuming::resumes_streams(headers),
         }
     }
 }

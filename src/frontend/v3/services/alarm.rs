@@ -1,13 +1,12 @@
 //! The method `Alarm` of the service Maintenance.
 
-use super::cluster::wait_until;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
-use crate::member::{Alarm, BackendError, Consistency, Handle, Status};
+use crate::member::{Alarm, BackendError, Consistency, Status};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
-use crate::replica::{AlarmKind, LIMITS_VERSION, RaisedAlarm};
+use crate::replica::{AlarmKind, RaisedAlarm};
 use crate::store::ErrorCode;
 use tonic::Code;
 
@@ -63,39 +62,13 @@ async fn list(call: &Call, kind: i32) -> Result<Vec<pb::AlarmMember>> {
 }
 
 async fn raise(call: &Call, alarm: RaisedAlarm) -> Result<Vec<pb::AlarmMember>> {
-    // This fails until an upgrade is finished, because the operator could still go back.
     let raised =
         call.read(Consistency::Linearizable, &Permit::is_root).await?.0.summary.raised_alarms.clone();
     if raised.len() >= RAISED_MAX && !raised.contains(&alarm) {
         return Err(error::etcd(Code::ResourceExhausted, "too many alarms, disarm some first"));
     }
-    let member = &call.app.member;
-    wait_until(call, |member| doubtful_member(member).is_none_or(|(_, is_known)| is_known)).await;
-    if let Some((id, is_known)) = doubtful_member(member) {
-        let why = if is_known {
-            "runs a version that ignores alarms; upgrade it first"
-        } else {
-            "has not responded, and may run a version that ignores alarms; start or remove it first"
-        };
-        return Err(error::precondition(&format!("the alarm was not raised: member {id:x} {why}")));
-    }
-    member.write(alarm.raise()).await?;
+    call.app.member.write(alarm.raise()).await?;
     Ok(vec![render(alarm)])
-}
-
-/// Returns the ID of a member that might not enforce alarms as the leader, and whether that is certain.
-/// A member that has never started has no version yet.
-fn doubtful_member(member: &Handle) -> Option<(u64, bool)> {
-    let (own, summary, peers) = (member.status().id, member.summary(), member.traffic().peers);
-    summary.members.values().filter(|other| other.id != own).find_map(|other| {
-        let enforces = peers.get(&other.id).and_then(|peer| peer.enforces_alarms);
-        // A standby has no connection to the other standbys. Programs enforce alarms since this version.
-        let is_new_enough =
-            summary.member_infos.get(&other.id).is_some_and(|info| info.command_version >= LIMITS_VERSION);
-        let is_doubtful =
-            !enforces.unwrap_or(other.client_urls.is_empty() || (other.learner && is_new_enough));
-        is_doubtful.then_some((other.id, enforces.is_some()))
-    })
 }
 
 /// Returns the alarm if it was raised. One that has a cause ends only with its cause.

@@ -13,7 +13,6 @@ use crate::member::Consistency;
 use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;
-use crate::replica::LIMITS_VERSION;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -231,7 +230,7 @@ pub(crate) async fn user_revoke_role(
 
 /// Whether the role `root` seems not to exist until it is added.
 fn root_must_be_added(call: &Call) -> bool {
-    call.app.config.is_etcd3 && call.app.member.summary().enabled_version >= LIMITS_VERSION
+    call.app.config.is_etcd3
 }
 
 pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Result<pb::AuthRoleAddResponse> {
@@ -241,7 +240,7 @@ pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Res
             Err(refusal(AuthError::RoleExists(ROOT.into())))
         }
         ROOT => {
-            auth.has_added_root |= call.app.member.summary().enabled_version >= LIMITS_VERSION;
+            auth.has_added_root = true;
             Ok(())
         }
         name => auth.create_role(name, Permissions::default()).map_err(refusal),

@@ -52,7 +52,7 @@ async fn change(call: &Call, change: MemberChange) -> Result<Member> {
 }
 
 /// Waits for something that the leader does by itself. Returns `false` after the timeout of requests.
-pub(super) async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -> bool {
+async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -> bool {
     let done = async {
         while !is_done(&call.app.member) {
             tokio::time::sleep(Duration::from_millis(10)).await;

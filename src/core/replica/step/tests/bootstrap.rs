@@ -1,10 +1,12 @@
-//! A new cluster commits its random value before its first write, and needs only a quorum for that.
+//! A cluster enables its command version and commits its random value before its first write, and needs only a
+//! quorum for that.
 
-use super::net::Net;
+use super::net::{NEXT_VERSION, Net, founding_state};
 use super::recovery::{copy, followers};
 use super::*;
 use crate::store::{Command, Key};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// Three members with a leader, but without announcements.
 fn elected(newest: [u32; 3], absent: &[u64]) -> Net {
@@ -88,7 +90,7 @@ fn a_running_member_that_announces_nothing_delays_the_bootstrap_by_an_election_t
 }
 
 #[test]
-fn the_bootstrap_completes_if_the_absent_member_is_removed() {
+fn a_member_that_announces_nothing_can_be_removed() {
     let mut net = elected([COMMAND_VERSION; 3], &[]);
     let (leader, [follower, absent]) = (net.leader(), followers(&net));
     announce(&mut net, &[leader, follower]);
@@ -97,15 +99,78 @@ fn the_bootstrap_completes_if_the_absent_member_is_removed() {
 }
 
 #[test]
-fn a_cluster_with_an_older_member_accepts_writes_without_the_value() {
-    for older in [1, FOUNDINGS_VERSION - 1] {
-        for programs in [[COMMAND_VERSION, older, older], [older, COMMAND_VERSION, older]] {
-            let mut net = elected(programs, &[3]);
-            announce(&mut net, &[1, 2]);
-            assert!(net.write(1, "one") && net.write(2, "two"));
-            let state = net.members[&net.leader()].state();
-            assert_eq!((state.usable_version(), state.foundings.len()), (older, 0));
-        }
+fn a_majority_of_the_founders_enables_the_newest_version() {
+    let mut net = elected([NEXT_VERSION, NEXT_VERSION, BASELINE_VERSION], &[3]);
+    announce(&mut net, &[1, 2]);
+    let member = &net.members[&1];
+    assert_eq!((member.state().enabled_version, member.state().store.revision()), (NEXT_VERSION, 1));
+    assert_eq!(member.state().members[&3].name, "m3");
+    let admitted = [BASELINE_VERSION, NEXT_VERSION].map(|version| member.roster().admits(3, 3, version));
+    assert_eq!(admitted, [Err(Refused::Outdated), Ok(())]);
+}
+
+/// Three members with a leader, whose stored data has this command version. Member 3 is absent.
+fn with_old_data(version: u32) -> Net {
+    let mut state = State { enabled_version: version, command_version: version, ..founding_state(1..=3) };
+    for (id, info) in Arc::make_mut(&mut state.members) {
+        (info.command_version, info.incarnation) = (version, *id);
+        info.client_urls = vec![format!("http://m{id}:2")];
+    }
+    let mut net = Net::with_state(&state, &[NEXT_VERSION; 3]);
+    net.cut.insert(3);
+    net.run(40);
+    net
+}
+
+#[test]
+fn old_data_reaches_the_baseline_before_the_first_write_or_membership_change() {
+    for version in 1..BASELINE_VERSION {
+        let mut net = with_old_data(version);
+        let before = net.members[&1].state().members[&3].clone();
+        let standby = MemberChange::Add { id: 4, peer_urls: vec!["http://m4:1".into()], standby: true };
+        net.step(2, Input::Change { token: Token(2), change: standby });
+        assert!(!net.write(1, "early"));
+        assert_eq!((outcome(&net), net.members[&1].state().members.len()), ((version, false), 3));
+
+        announce(&mut net, &[1, 2]);
+        assert_eq!(outcome(&net), (BASELINE_VERSION, true), "only the operator enables more");
+        let state = net.members[&1].state();
+        assert!(state.store.contains(&Key::parse(b"/k")) && state.store.revision() > 1);
+        assert_eq!(state.members[&3], MemberInfo { command_version: BASELINE_VERSION, ..before });
+        assert!(state.members.contains_key(&4) && state.healing.is_none());
+
+        net.cut.clear();
+        net.run(40);
+        assert!(net.write(3, "the absent member returns"));
+        assert_eq!(net.members[&3].state().store.digest(), net.members[&1].state().store.digest());
+    }
+}
+
+#[test]
+fn the_next_leader_completes_the_raise_wherever_it_was_interrupted() {
+    for stored in 0..=3 {
+        let mut net = with_old_data(1);
+        let (leader, other) = (net.leader(), 3 - net.leader());
+        announce(&mut net, &[other]);
+        net.slow.insert(other);
+        net.step(
+            leader,
+            Input::Announce { token: Token(1), name: format!("m{leader}"), client_urls: vec![] },
+        );
+        // The entries are the leader's announcement, the version and the random value.
+        (0..stored).for_each(|_| net.finish_entry(other));
+        assert_eq!(outcome(&net), (if stored < 2 { 1 } else { BASELINE_VERSION }, stored == 3), "{stored}");
+
+        net.slow.clear();
+        net.cut = [leader].into();
+        net.run(60);
+        announce(&mut net, &[3]);
+        net.run(20);
+        assert_eq!(outcome(&net), (BASELINE_VERSION, true), "after {stored} entries");
+        net.cut.clear();
+        net.run(40);
+        assert!(net.write(leader, "the old leader returns"));
+        assert!(net.members.values().all(|member| member.state().foundings.len() == 1));
     }
 }
 

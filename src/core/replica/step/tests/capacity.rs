@@ -339,7 +339,7 @@ fn with_a_full_disk_a_follower_applies_a_membership_change_and_a_leader_does_not
 #[test]
 fn a_leader_with_stalled_disks_limits_uncommitted_and_queued_requests() {
     check_limits(true, 1 << 20..2 << 20);
-    // Beside older programs, it has no measurements for a window.
+    // Before the first pings, it has no measurements for a window.
     check_limits(false, 60 << 20..66 << 20);
 }
 

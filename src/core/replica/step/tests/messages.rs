@@ -35,9 +35,9 @@ fn start(recovered: Recovered) -> Replica {
     Replica::new(config, recovered, Duration::ZERO).unwrap()
 }
 
-/// Starts a founding member with an empty log. It has a command version, so writes need no announcements.
+/// Starts a founding member with an empty log.
 fn start_founding(state: State) -> Replica {
-    let state = State { enabled_version: 1, ..state };
+    let state = super::net::bootstrapped(state);
     let hard_state = HardState { term: 1, commit: 1, ..HardState::default() };
     let base = LogPosition::FOUNDING;
     start(Recovered { state, base, entries: vec![], hard_state, clock: None, lost_entries: false })

@@ -3,11 +3,15 @@
 
 use super::*;
 use crate::proto::command::Operation;
+use crate::proto::state::Founding;
 use crate::store::{Command, HistoryLimits, Key};
 use raft::eraftpb::{Entry, HardState};
 
 pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
 pub(super) const TICK: Duration = Duration::from_millis(100);
+
+/// The command version of an imagined next release, which brings in-order creation.
+pub(super) const NEXT_VERSION: u32 = BASELINE_VERSION + 1;
 
 pub(super) const LOG_HELD_BYTES: u64 = 4 << 20;
 
@@ -28,7 +32,7 @@ pub(super) struct Net {
     /// Members whose disk finishes at the next tick.
     pub(super) slow: BTreeSet<u64>,
     queued: Vec<(u64, LogWrite)>,
-    /// The newest command version of each member's program; 1 by default.
+    /// The newest command version of each member's program; the baseline by default.
     newest: BTreeMap<u64, u32>,
     /// Members that rejected an entry.
     pub(super) unreadable: BTreeSet<u64>,
@@ -57,17 +61,27 @@ impl Net {
     }
 
     pub(super) fn with_quota(ids: impl Iterator<Item = u64> + Clone, quota: u64) -> Self {
-        let mut net = Self::started(ids, quota, BTreeMap::new());
+        let mut net = Self::unstarted(ids, quota);
         net.run(40);
         net
     }
 
-    /// Starts founders whose programs support these command versions. They have no leader yet.
-    pub(super) fn with_programs(newest: &[u32]) -> Self {
-        Self::started(1..=newest.len() as u64, 0, (1..).zip(newest.iter().copied()).collect())
+    /// Starts members whose bootstrap is complete. They have no leader yet.
+    pub(super) fn unstarted(ids: impl Iterator<Item = u64> + Clone, quota: u64) -> Self {
+        Self::started(&bootstrapped(founding_state(ids)), quota, BTreeMap::new())
     }
 
-    fn started(ids: impl Iterator<Item = u64> + Clone, quota: u64, newest: BTreeMap<u64, u32>) -> Self {
+    /// Starts founders whose programs support these command versions. They have no leader yet.
+    pub(super) fn with_programs(newest: &[u32]) -> Self {
+        Self::with_state(&founding_state(1..=newest.len() as u64), newest)
+    }
+
+    /// The same with this state on their disks.
+    pub(super) fn with_state(state: &State, newest: &[u32]) -> Self {
+        Self::started(state, 0, (1..).zip(newest.iter().copied()).collect())
+    }
+
+    fn started(state: &State, quota: u64, newest: BTreeMap<u64, u32>) -> Self {
         let mut net = Self {
             members: BTreeMap::new(),
             cut: BTreeSet::new(),
@@ -92,11 +106,9 @@ impl Net {
             delayed: None,
             under_way: vec![],
         };
-        let infos: BTreeMap<_, _> = ids.clone().map(|id| (id, info(id))).collect();
-        for id in ids {
-            let state = State::founding(7, infos.clone(), LIMITS);
+        for &id in state.members.keys() {
             let hard_state = HardState { term: 1, commit: 1, ..HardState::default() };
-            net.start(id, state, LogPosition::FOUNDING, hard_state);
+            net.start(id, state.clone(), LogPosition::FOUNDING, hard_state);
         }
         net
     }
@@ -117,7 +129,7 @@ impl Net {
     pub(super) fn restart(&mut self, id: u64, recovered: Recovered) {
         self.queued.retain(|(of, _)| *of != id);
         self.runs += 1;
-        let config = self.config(id, self.newest.get(&id).copied().unwrap_or(1));
+        let config = self.config(id, self.newest.get(&id).copied().unwrap_or(BASELINE_VERSION));
         self.members.insert(id, Replica::new(config, recovered, self.now).unwrap());
     }
 
@@ -142,12 +154,12 @@ impl Net {
 
     /// Restarts a member with a program that supports in-order creation.
     pub(super) fn upgrade(&mut self, id: u64) {
-        self.newest.insert(id, 2);
+        self.newest.insert(id, NEXT_VERSION);
         self.restart_unchanged(id);
     }
 
     pub(super) fn downgrade(&mut self, id: u64) {
-        self.newest.insert(id, 1);
+        self.newest.insert(id, BASELINE_VERSION);
         self.restart_unchanged(id);
     }
 
@@ -167,7 +179,7 @@ impl Net {
     /// Starts one of the founders `1..=founders` with an empty data directory.
     pub(super) fn wipe(&mut self, id: u64, founders: u64) {
         self.wiped.insert(id);
-        let state = State::founding(7, (1..=founders).map(|id| (id, info(id))).collect(), LIMITS);
+        let state = bootstrapped(founding_state(1..=founders));
         self.start(
             id,
             state,
@@ -187,12 +199,6 @@ impl Net {
     pub(super) fn join(&mut self, id: u64) {
         let members = self.members[&self.leader()].state().members.as_ref().clone();
         self.start(id, State::joining(7, members, LIMITS), LogPosition::default(), HardState::default());
-    }
-
-    /// The same with a program that supports commands up to `newest`.
-    pub(super) fn join_with_program(&mut self, id: u64, newest: u32) {
-        self.newest.insert(id, newest);
-        self.join(id);
     }
 
     pub(super) fn run(&mut self, ticks: u32) {
@@ -216,6 +222,18 @@ impl Net {
     pub(super) fn finish_one(&mut self) {
         let (id, write) = self.queued.remove(0);
         self.finish(id, write);
+    }
+
+    /// Finishes the writes of a slow disk up to the first one with an entry.
+    pub(super) fn finish_entry(&mut self, id: u64) {
+        loop {
+            let (_, write) = self.queued.remove(self.queued.iter().position(|(of, _)| *of == id).unwrap());
+            let has_entry = !write.entries.is_empty();
+            self.finish(id, write);
+            if has_entry {
+                return;
+            }
+        }
     }
 
     fn finish(&mut self, id: u64, write: LogWrite) {
@@ -343,9 +361,21 @@ impl Net {
 
 fn needed_by(body: &Body) -> u32 {
     match body {
-        Body::Write(write) if write.operation() == Operation::CreateInOrder => 2,
-        _ => 1,
+        Body::Write(write) if write.operation() == Operation::CreateInOrder => NEXT_VERSION,
+        other => (CommandVersions::default().needed_by)(other),
     }
+}
+
+pub(super) fn founding_state(ids: impl Iterator<Item = u64>) -> State {
+    State::founding(7, ids.map(|id| (id, info(id))).collect(), LIMITS)
+}
+
+/// Completes the bootstrap without an entry, so that writes need no announcements.
+pub(super) fn bootstrapped(state: State) -> State {
+    let mut state = State { enabled_version: BASELINE_VERSION, command_version: BASELINE_VERSION, ..state };
+    state.store.start_v3();
+    state.foundings = vec![Founding { value: 1, ..Founding::default() }].into();
+    state
 }
 
 pub(super) fn frame(from: u64, outgoing: Outgoing) -> Input {

@@ -22,7 +22,7 @@ fn with_stopped_standby() -> Net {
     let settings = HealingSettings { is_on: Some(true), members_max: Some(4), ..HealingSettings::default() };
     net.change(1, MemberChange::Configure { id: 1, settings, only_if_unset: false }).unwrap();
     net.change(1, join(STANDBY)).unwrap();
-    net.join_with_program(STANDBY, COMMAND_VERSION);
+    net.join(STANDBY);
     net.run(20);
     let description = Description { presence: Presence::Stopping.into(), ..Description::default() };
     net.change(STANDBY, MemberChange::Describe { id: STANDBY, description }).unwrap();

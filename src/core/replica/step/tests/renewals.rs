@@ -1,10 +1,9 @@
 //! In each state that refuses writes, renewals succeed or the clock stops.
 
-use super::net::{Net, frame};
+use super::net::Net;
 use super::recovery::followers;
 use super::*;
 use crate::proto::command::{Batch, Request};
-use crate::proto::peer::signal::Kind;
 use crate::store::{Command, Compare, Key, v3};
 use SpaceLevel::{Ample, Exhausted, Low};
 use bytes::Bytes;
@@ -153,41 +152,6 @@ fn refused_renewals_are_an_outage_although_deletes_commit() {
         net.run(10);
         assert_eq!(dead_services(&net), [false; 2], "state {number}");
     }
-}
-
-/// Lets ticks pass in which the pings from a member to the leader lack the space level.
-fn run_with_older_member(net: &mut Net, older: u64, ticks: u32) {
-    let leader = net.leader();
-    net.delayed = Some((older, leader));
-    for _ in 0..ticks {
-        net.run(1);
-        for mut outgoing in std::mem::take(&mut net.under_way) {
-            for signal in &mut outgoing.signals {
-                if let Some(Kind::Ping(ping)) = &mut signal.kind {
-                    ping.space_level = None;
-                }
-            }
-            let signals = Input::Signals { from: older, signals: outgoing.signals.clone() };
-            net.step_all(vec![(leader, frame(older, outgoing)), (leader, signals)]);
-        }
-    }
-}
-
-#[test]
-fn low_space_stops_the_clock_while_an_older_member_runs() {
-    let mut net = with_services();
-    let (leader, [older, other]) = (net.leader(), followers(&net));
-    run_with_older_member(&mut net, older, 6);
-    for id in [leader, other] {
-        net.step(id, Input::DiskSpace { level: Low });
-    }
-    run_with_older_member(&mut net, older, 3 * TTL_TICKS);
-    assert_eq!(net.leader(), leader, "the older member would expire the keys");
-    assert_eq!(dead_services(&net), [true; 2]);
-
-    net.cut.insert(older);
-    net.run(TTL_TICKS + 15);
-    assert_eq!(dead_services(&net), [false; 2], "a dead member refuses nothing");
 }
 
 #[test]

@@ -146,40 +146,6 @@ fn the_commit_index_is_written_once_when_a_member_is_idle_or_stops() {
 }
 
 #[test]
-fn a_majority_of_the_founders_enables_the_newest_version() {
-    let mut net = Net::with_programs(&[2, 2, 1]);
-    net.cut.insert(3);
-    net.run(40);
-    for id in [1, 2] {
-        assert_eq!(net.members[&id].state().enabled_version, 0);
-        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
-        net.run(2);
-    }
-    let member = &net.members[&1];
-    assert_eq!((member.state().enabled_version, member.state().store.revision()), (2, 1));
-    assert_eq!(member.state().members[&3].name, "m3");
-    assert_eq!([1, 2].map(|version| member.roster().admits(3, 3, version)), [Err(Refused::Outdated), Ok(())]);
-}
-
-#[test]
-fn upgraded_founders_do_not_enable_a_version_without_the_operator() {
-    let mut net = Net::with_programs(&[1, 1, 1]);
-    net.cut.insert(3);
-    net.run(40);
-    for id in [1, 2] {
-        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
-    }
-    for id in [1, 2] {
-        net.upgrade(id);
-        net.run(40);
-        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
-        net.run(2);
-    }
-    let state = net.members[&1].state();
-    assert_eq!((state.members[&2].command_version, state.usable_version()), (2, 1));
-}
-
-#[test]
 fn a_snapshot_has_the_position_the_membership_and_the_data_of_one_state() {
     let mut net = Net::founded(1..=3);
     let (leader, [behind, _]) = (net.leader(), followers(&net));

@@ -1,9 +1,11 @@
 //! Members with programs of two neighbouring versions.
 
-use super::net::{LIMITS, Net, TICK, add, info};
+use super::net::{NEXT_VERSION, Net, TICK, add, bootstrapped, founding_state};
 use super::recovery::{copy, followers};
 use super::*;
 use crate::store::{Command, Key};
+
+const NEWER_STATE: FatalError = FatalError::NewerState { needs: NEXT_VERSION, supported: BASELINE_VERSION };
 
 fn create_in_order(net: &mut Net, at: u64) -> Result<(), Failure> {
     net.replies.clear();
@@ -87,11 +89,11 @@ fn a_program_does_not_start_with_a_newer_state_or_log() {
     finish_upgrade(&mut net, 1);
     assert_eq!(create_in_order(&mut net, 1), Ok(()));
     let mut newer = copy(&net, 1);
-    let config = net.config(1, 1);
+    let config = net.config(1, BASELINE_VERSION);
     let refused = Replica::new(config.clone(), newer, TICK).err().expect("its state is newer");
-    assert_eq!(refused, FatalError::NewerState { needs: 2, supported: 1 });
+    assert_eq!(refused, NEWER_STATE);
 
-    newer = Recovered { state: State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS), ..copy(&net, 1) };
+    newer = Recovered { state: bootstrapped(founding_state(1..=1)), ..copy(&net, 1) };
     newer.base = LogPosition::FOUNDING;
     newer.entries = net.written(1);
     let refused = Replica::new(config, newer, TICK).err().expect("its log is newer");
@@ -101,31 +103,30 @@ fn a_program_does_not_start_with_a_newer_state_or_log() {
 /// The state contains the enabled version, and the states of all members must be equal.
 #[test]
 fn a_new_cluster_uses_the_newest_version_that_all_founding_members_support() {
-    for (upgraded, expected) in [(&[1, 2, 3][..], 2), (&[1, 3], 1)] {
-        let mut net = Net::founded(1..=3);
+    for (upgraded, expected) in [(&[1, 2, 3][..], NEXT_VERSION), (&[1, 3], BASELINE_VERSION)] {
+        let mut net = Net::with_programs(&[BASELINE_VERSION; 3]);
         for id in upgraded {
             net.upgrade(*id);
         }
         net.run(40);
         for id in 1..=3 {
-            assert_eq!(create_in_order(&mut net, 1), Err(Failure::UnsupportedByMembers));
             announce(&mut net, id);
         }
         for member in net.members.values() {
             let state = member.state();
             assert_eq!((state.enabled_version, state.command_version), (expected, expected));
         }
-        assert_eq!(create_in_order(&mut net, 1).is_ok(), expected == 2);
+        assert_eq!(create_in_order(&mut net, 1).is_ok(), expected == NEXT_VERSION);
     }
 }
 
 #[test]
 fn a_founding_member_that_starts_late_does_not_finish_an_upgrade() {
-    let mut net = Net::founded(1..=3);
+    let mut net = Net::with_programs(&[BASELINE_VERSION; 3]);
+    net.run(40);
     (1..=2).for_each(|id| announce(&mut net, id));
-    net.run(11 * 600);
-    let leader = net.leader();
-    assert!(net.write(leader, "eleven minutes later"));
+    net.run(20);
+    assert!(net.write(1, "without member 3"));
     (1..=3).for_each(|id| net.upgrade(id));
     net.run(40);
     announce_all(&mut net);
@@ -140,46 +141,15 @@ fn after_the_upgrade_an_older_program_is_refused_even_if_no_new_command_was_used
     net.run(40);
     announce_all(&mut net);
     let (leader, [follower, _]) = (net.leader(), followers(&net));
-    let start = |net: &Net| Replica::new(net.config(follower, 1), copy(net, follower), TICK).map(drop);
+    let start =
+        |net: &Net| Replica::new(net.config(follower, BASELINE_VERSION), copy(net, follower), TICK).map(drop);
     assert_eq!(start(&net), Ok(()), "until the upgrade is finished, all members can go back");
     finish_upgrade(&mut net, leader);
-    assert_eq!(start(&net), Err(FatalError::NewerState { needs: 2, supported: 1 }));
+    assert_eq!(start(&net), Err(NEWER_STATE));
     let roster = net.members[&leader].roster();
-    assert_eq!(roster.admits(follower, 0, 1), Err(Refused::Outdated));
+    assert_eq!(roster.admits(follower, 0, BASELINE_VERSION), Err(Refused::Outdated));
 
     // A member that was added and never starts does not disable the commands again.
     net.change(leader, add(4)).unwrap();
     assert_eq!(create_in_order(&mut net, follower), Ok(()));
-}
-
-/// Member 3 is absent. Before [`ORIGINS_VERSION`], only its pings show that its votes would carry the note.
-#[test]
-fn no_keep_alive_is_answered_early_while_a_voter_may_run_a_release_without_notes() {
-    use crate::store::v3::{Command, Write};
-    let is_answered = |net: &mut Net, command| {
-        net.replies.clear();
-        net.step(net.leader(), Input::WriteV3 { token: Token(3), write: Write::new(command) });
-        net.run(9);
-        net.replies.iter().any(|(_, reply)| matches!(reply, Reply::WriteV3 { result: Ok(_), .. }))
-    };
-    let older = ORIGINS_VERSION - 1;
-    for (version, was_heard, is_early) in
-        [(older, false, false), (older, true, true), (ORIGINS_VERSION, false, true)]
-    {
-        let mut net = Net::with_programs(&[version; 3]);
-        net.cut.insert(3);
-        net.run(40);
-        for id in [1, 2] {
-            net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
-            net.run(5);
-        }
-        assert!(is_answered(&mut net, Command::Grant { id: 5, ttl: 20 }));
-        if was_heard {
-            net.cut.clear();
-            net.run(10);
-            net.cut.insert(3);
-        }
-        net.full.insert(3 - net.leader(), vec![]);
-        assert_eq!(is_answered(&mut net, Command::KeepAlive(5)), is_early, "version {version}, {was_heard}");
-    }
 }

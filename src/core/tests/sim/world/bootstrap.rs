@@ -3,14 +3,26 @@
 
 use super::World;
 use crate::bugs::Bug;
-use crate::excuses::Excuse;
+use crate::options::Options;
 use quorate_core::proto::peer::signal::Kind;
-use quorate_core::replica::{Outgoing, Reply};
+use quorate_core::proto::state::Founding;
+use quorate_core::replica::{Outgoing, Reply, State};
 use std::fmt::Debug;
+
+/// A run with upgrades begins with data of the first command version.
+pub(super) fn first_state(options: &Options, mut state: State) -> State {
+    if options.upgrades {
+        state.enabled_version = 1;
+    }
+    if options.bug == Some(Bug::FoundingsAlike) {
+        state.foundings = vec![Founding { value: 1, ..Founding::default() }].into();
+    }
+    state
+}
 
 impl World {
     /// Call for each reply, in every scenario and also after a split brain.
-    pub(super) fn check_protection(&mut self, at: usize, reply: &Reply) {
+    pub(super) fn check_protection(&self, at: usize, reply: &Reply) {
         let is_written = match reply {
             Reply::Write { result: Ok(_), .. } | Reply::AuthChanged { applied: true, .. } => true,
             // If this member does not have the renewed lease yet, it only passes on the leader's answer.
@@ -31,7 +43,7 @@ impl World {
     }
 
     /// Call for each frame. The leader answers keep-alives for members that lag, so it must have the founding.
-    pub(super) fn check_protection_of_renewals(&mut self, at: usize, frame: &Outgoing) {
+    pub(super) fn check_protection_of_renewals(&self, at: usize, frame: &Outgoing) {
         for signal in &frame.signals {
             if let Some(Kind::Renewed(renewed)) = &signal.kind {
                 self.check_founding(at, renewed);
@@ -39,13 +51,9 @@ impl World {
         }
     }
 
-    fn check_founding(&mut self, at: usize, answer: &dyn Debug) {
+    fn check_founding(&self, at: usize, answer: &dyn Debug) {
         let Some(replica) = &self.members[at].replica else { return };
-        if !replica.state().foundings.is_empty() || self.options.black_box {
-            return;
-        }
-        let began_with_older_binaries = self.options.upgrades || self.has_bug(Bug::FoundingsAlike);
-        assert!(began_with_older_binaries, "another bootstrap could overwrite this write: {answer:?}");
-        self.excuse(Excuse::OlderBootstrap);
+        let is_protected = !replica.state().foundings.is_empty() || self.options.black_box;
+        assert!(is_protected, "another bootstrap could overwrite this write: {answer:?}");
     }
 }

@@ -29,7 +29,7 @@ impl World {
                 }
             }
             Input::Write { .. } | Input::WriteV3 { .. } => {
-                let is_new = state.enabled_version == 0 && !self.options.upgrades;
+                let is_new = state.foundings.is_empty();
                 coverage.note_if(status.leads && is_new, "writes before the bootstrap is complete");
             }
             Input::Frame { messages, .. } => {

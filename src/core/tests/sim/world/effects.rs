@@ -180,7 +180,6 @@ impl World {
                     outgoing.leader_status = self.false_status(at, to).or(outgoing.leader_status);
                 }
                 self.check_protection_of_renewals(at, &outgoing);
-                self.hide_space_level(at, &mut outgoing);
                 self.send(at, to, Wire::Frame(Box::new(outgoing)));
             }
             Effect::Write(write) => self.queue_write(at, write),

@@ -10,7 +10,7 @@ use crate::member::Member;
 use quorate_core::fleet::{Judgement, Verdict};
 use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
-    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
+    Description, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
 };
 use raft::eraftpb::{Entry, EntryType};
 use rand::RngExt as _;
@@ -149,10 +149,7 @@ impl World {
             }
             kind => {
                 let (id, standby) = (self.add_machine(), kind == 3);
-                // Before command version 5, the log does not show that an operator added a standby.
-                let state = self.members[at].replica.as_ref().map(Replica::state);
-                let is_recorded = state.is_some_and(|state| state.enabled_version >= HEALING_VERSION);
-                self.fleet.manual.extend((standby && is_recorded).then_some(id));
+                self.fleet.manual.extend(standby.then_some(id));
                 MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby }
             }
         };
@@ -217,7 +214,7 @@ impl World {
             // The program has one request at a time, so they do not pile up without a leader.
         } else if own.is_some_and(|own| own.command_version == 0) {
             member.announced = false;
-        } else if state.healing.is_none() && state.enabled_version >= HEALING_VERSION {
+        } else if state.healing.is_none() && state.enabled_version != 0 {
             let settings = self.first_settings();
             self.request_change(at, MemberChange::Configure { id, settings, only_if_unset: true });
         } else if state.healing.is_some()

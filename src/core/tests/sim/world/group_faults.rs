@@ -5,7 +5,7 @@ use crate::member::Member;
 use crate::options::Signal;
 use quorate_core::fleet::{StartSignal, Token};
 use quorate_core::proto::command::{Batch, Change, ChangeKind, HealingReason, Request, request::Body};
-use quorate_core::replica::{HEALING_VERSION, Input, Presence, Replica};
+use quorate_core::replica::{BASELINE_VERSION, Input, Presence, Replica};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,7 +165,7 @@ impl World {
         let body = Some(Body::Change(Change { kind, member, reason, ..Change::default() }));
         let batch = Batch {
             requests: vec![Request { number: 0, body }],
-            version: HEALING_VERSION,
+            version: BASELINE_VERSION,
             ..Batch::default()
         };
         self.input(

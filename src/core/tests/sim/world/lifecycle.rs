@@ -3,12 +3,12 @@
 use super::{REQUEST_TIMEOUT, TICK, TICK_MS, World, v3};
 use crate::bugs::Bug;
 use crate::invariants::saved;
-use crate::member::Member;
+use crate::member::{Member, Program};
 use crate::network::{Packet, Wire};
 use prost::Message as _;
 use quorate_core::proto::command::Entry;
 use quorate_core::replica::{
-    FOUNDINGS_VERSION, Input, Participation, Recovered, Replica, ReplicaConfig, Token,
+    COMMAND_VERSION, Input, Participation, Recovered, Replica, ReplicaConfig, Token,
 };
 use raft::eraftpb;
 use rand::{Rng as _, RngExt as _};
@@ -40,11 +40,10 @@ impl World {
         }
         let Some(recovered) = self.obey_order(at, recovered) else { return };
         // A recovery applies the whole log, which may finish the upgrade. The older program then refuses to start.
-        self.members[at].upgraded |= recovered.state.command_version > 1;
-        let mut versions = self.members[at].versions();
-        if self.has_bug(Bug::FoundingsAlike) {
-            versions.newest = FOUNDINGS_VERSION - 1;
+        if recovered.state.command_version > COMMAND_VERSION {
+            self.members[at].program = Program::Newer;
         }
+        let versions = self.members[at].versions();
         let member = &mut self.members[at];
         member.disk.had_flag = member.has_flag;
         member.run += 1;
@@ -92,16 +91,18 @@ impl World {
     fn choose_program(&mut self, at: usize, disk: &Recovered) {
         let needs =
             |entry: &eraftpb::Entry| Entry::decode(entry.data.clone()).map_or(1, |entry| entry.version);
-        let needs_newer = disk.state.command_version > 1 || disk.entries.iter().any(|entry| needs(entry) > 1);
+        let needs_newer =
+            disk.entries.iter().map(needs).fold(disk.state.command_version, u32::max) > COMMAND_VERSION;
         let choice = self.rng.random_range(0..4);
         let member = &mut self.members[at];
-        if !member.upgraded && (needs_newer || (member.run > 0 && choice < 2)) {
-            member.upgraded = true;
+        let is_upgraded = member.program == Program::Newer;
+        if !is_upgraded && (needs_newer || (member.run > 0 && choice < 2)) {
+            member.program = Program::Newer;
             self.coverage.note("members upgraded");
-        } else if member.upgraded && !needs_newer && choice == 0 {
-            member.upgraded = false;
+        } else if is_upgraded && !needs_newer && choice == 0 {
+            member.program = Program::Older;
             self.coverage.note("members downgraded");
-        } else if member.upgraded && choice == 1 {
+        } else if is_upgraded && choice == 1 {
             member.inputs.push(Input::FinishUpgrade { token: FINISH_UPGRADE });
         }
     }
@@ -111,7 +112,7 @@ impl World {
         if self.members[at].replica.is_some() {
             self.coverage.note("outdated members upgraded");
             self.stop(at, self.now + 100, false);
-            self.members[at].upgraded = true;
+            self.members[at].program = Program::Newer;
         }
     }
 

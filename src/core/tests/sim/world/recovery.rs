@@ -8,7 +8,8 @@ use crate::member::Member;
 use crate::network::STRAGGLER_MS;
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{
-    Input, LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor, Survivors, UNLISTED,
+    CommandVersions, Input, LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor,
+    Survivors, UNLISTED,
 };
 use rand::RngExt as _;
 use std::cmp::Reverse;
@@ -109,7 +110,9 @@ impl World {
         }
 
         let Recovered { mut state, entries, hard_state, clock, lost_entries, .. } = recovered;
-        state.replay(&entries).expect("the log is valid");
+        state
+            .replay_with(&CommandVersions { newest: u32::MAX, ..CommandVersions::default() }, &entries)
+            .expect("the log is valid");
         let survivor = Survivor {
             id: member.id,
             peer_urls: vec![super::machines::url_of(self.address_of(at as u64 + 1))],

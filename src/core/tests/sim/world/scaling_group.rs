@@ -4,11 +4,10 @@
 use super::{TICK_MS, World};
 use crate::excuses::Excuse;
 use crate::invariants::durability::quorum;
-use crate::member::Member;
 use crate::options::{Group, Signal};
 use quorate_core::replica::Presence;
 use rand::RngExt as _;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 pub(super) const ZONES: u64 = 3;
 
@@ -69,7 +68,7 @@ impl World {
         };
         let in_zone: Vec<u64> = machines.iter().copied().filter(|id| self.zone_of(*id) == 2).collect();
         loop {
-            self.await_zones("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
+            self.await_that("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
             if self.has_quorum_without(&in_zone) {
                 break;
             }
@@ -91,27 +90,10 @@ impl World {
             self.start_unreachable_machine(2);
         }
         self.start_in_zone(2, None);
-        self.await_zones("the zone has a vote again", |world| has_vote_in(world, 2));
+        self.await_that("the zone has a vote again", |world| has_vote_in(world, 2));
         let members = self.newest_state().map_or(0, |state| state.members.len() as u64);
         assert!(members <= self.options.members_max.max(ZONES + 1) + ZONES, "there are {members} members");
         self.coverage.note("zones that returned");
-    }
-
-    /// A standby with 0.8.0 reports no disk space, so it gets the vote of its zone only after its upgrade.
-    fn await_zones(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
-        if !self.comes_true(&holds) {
-            let state = self.newest_state().expect("a member has the data");
-            let has_vote = |zone| state.membership.voters.iter().any(|id| self.zone_of(*id) == zone);
-            let waits = |member: &&Member| {
-                state.members.contains_key(&member.id) && !has_vote(self.zone_of(member.id))
-            };
-            let are_older: BTreeSet<bool> =
-                self.living().filter(waits).map(|it| self.is_before_0_9(it)).collect();
-            assert_eq!(are_older, [true].into(), "not in time: {what}");
-            self.excuse(Excuse::OlderStandbyWaits);
-            self.options.has_older_followers = false;
-            self.await_that(what, holds);
-        }
     }
 
     /// Whether the other machines are a quorum of the voters that they know. They may not know of the last vote transfer yet.

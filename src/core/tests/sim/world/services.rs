@@ -9,8 +9,7 @@ use crate::bugs::Bug;
 use crate::excuses::Excuse;
 use crate::member::Member;
 use bytes::Bytes;
-use quorate_core::proto::peer::signal::Kind as Signal;
-use quorate_core::replica::{Failure, Input, LowSpace, Outgoing, Participation, Reply, State, Token};
+use quorate_core::replica::{Failure, Input, LowSpace, Participation, Reply, State, Token};
 use quorate_core::store::{Action, ClusterTime, Command, Key, Outcome, v3};
 use rand::RngExt as _;
 
@@ -132,28 +131,10 @@ impl World {
 
         let member = &self.members[at];
         let Some(replica) = member.replica.as_ref().filter(|_| self.is_checked(at)) else { return };
-        let is_older = self.is_before_0_9(member) && !member.leads();
-        if replica.status().low_space == Some(LowSpace::Disk)
-            && (is_older || self.has_bug(Bug::TimeRunsWithoutRenewals))
-        {
-            return self.coverage.note("heartbeats refused by an older member");
+        if replica.status().low_space == Some(LowSpace::Disk) && self.has_bug(Bug::TimeRunsWithoutRenewals) {
+            return;
         }
         self.members[at].inputs.push(input);
-    }
-
-    /// Such a member reports no space level, and refuses renewals whenever its leader reports low disk space.
-    pub(super) fn is_before_0_9(&self, member: &Member) -> bool {
-        self.options.has_older_followers && member.id.is_multiple_of(2)
-    }
-
-    pub(super) fn hide_space_level(&self, at: usize, outgoing: &mut Outgoing) {
-        for signal in &mut outgoing.signals {
-            if let Some(Signal::Ping(ping)) = &mut signal.kind
-                && self.is_before_0_9(&self.members[at])
-            {
-                ping.space_level = None;
-            }
-        }
     }
 
     /// Why the services on a machine cannot reach the leader now.

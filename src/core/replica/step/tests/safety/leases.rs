@@ -90,7 +90,7 @@ fn a_voter_confirms_no_note_before_the_term_is_on_its_disk() {
 #[test]
 fn only_the_first_start_with_imported_ttls_assumes_no_note() {
     for (ttl, term, is_open) in [(Some(20_000), 1, false), (Some(20_000), 2, true), (None, 1, true)] {
-        let mut net = Net::with_programs(&[1, 1, 1]);
+        let mut net = Net::unstarted(1..=3, 0);
         let mut disk = copy(&net, 1);
         let import =
             Command::Set { key: Key::parse(b"/k"), value: "v".into(), dir: false, ttl, refresh: false };
@@ -104,21 +104,12 @@ fn only_the_first_start_with_imported_ttls_assumes_no_note() {
 
 /// Otherwise the next election would prolong the leases of dead clients.
 #[test]
-fn a_leader_of_any_release_withdraws_the_note_of_a_restarted_voter() {
-    for names_session in [true, false] {
-        let (mut net, leader, [voter, _]) = three_voters();
-        net.restart_unchanged(voter);
-        for _ in 0..2 {
-            let mut sent = intercept(&mut net, leader, voter, |net| net.run(1));
-            for signal in sent.iter_mut().flat_map(|outgoing| &mut outgoing.signals) {
-                if let Some(Kind::Ping(ping)) = &mut signal.kind {
-                    ping.receiver_session.take_if(|_| !names_session);
-                }
-            }
-            deliver(&mut net, leader, voter, &sent);
-        }
-        assert!(!net.members.get_mut(&voter).unwrap().ttl.early_ack_note().has_open_early_acks());
-    }
+fn a_leader_withdraws_the_note_of_a_restarted_voter() {
+    let (mut net, _, [voter, _]) = three_voters();
+    net.restart_unchanged(voter);
+    assert!(net.members.get_mut(&voter).unwrap().ttl.early_ack_note().has_open_early_acks());
+    net.run(2);
+    assert!(!net.members.get_mut(&voter).unwrap().ttl.early_ack_note().has_open_early_acks());
 }
 
 #[test]

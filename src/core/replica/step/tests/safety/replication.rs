@@ -83,7 +83,7 @@ fn raft_ignores_the_borrowed_fields() {
     ];
     for (msg_type, borrow) in cases {
         let outcome = |borrow: Borrow| {
-            let mut node = Net::with_programs(&[1, 1, 1]).members.remove(&1).unwrap().node;
+            let mut node = Net::unstarted(1..=3, 0).members.remove(&1).unwrap().node;
             if msg_type == MessageType::MsgRequestVoteResponse {
                 node.raft_mut().become_candidate();
                 node.raft_mut().mut_prs().record_vote(1, true);

@@ -37,7 +37,7 @@ fn a_restored_member_does_not_apply_entries_that_were_never_committed() {
 }
 
 #[test]
-fn the_heartbeat_of_an_older_release_commits_no_overwritten_entries() {
+fn a_heartbeat_without_the_term_of_its_entry_commits_no_overwritten_entries() {
     let (mut net, restored) = with_overwritten_tail();
     let leader = net.leader();
     let run = |net: &mut Net| {

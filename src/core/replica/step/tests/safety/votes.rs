@@ -51,7 +51,7 @@ fn a_member_that_forgets_its_leader_keeps_its_vote() {
 
 #[test]
 fn a_restored_member_does_not_vote_twice_in_a_term() {
-    let mut net = Net::with_programs(&[1, 1, 1]);
+    let mut net = Net::unstarted(1..=3, 0);
     let before_vote = copy(&net, 1);
     net.run(40);
     let (leader, [restored, rival]) = (net.leader(), followers(&net));

@@ -6,7 +6,7 @@ use crate::world::{TICK_MS, World};
 use quorate_core::fleet::{
     ClientPath, Door, Event, JoinAnswer, JoinRequest, Judgement, NoAnswer, Question, Verdict,
 };
-use quorate_core::replica::{self, ChangeError, HEALING_VERSION, Input};
+use quorate_core::replica::{self, ChangeError, Input};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
@@ -132,28 +132,26 @@ impl World {
         Task::Until(answered_at, Some(undecided))
     }
 
-    /// `None` if the member has no state yet, or its cluster has a token and cannot have settings for self-healing.
+    /// `None` if the member has no state yet, or its cluster has a token and is not bootstrapped.
     pub(super) fn door(&self, at: usize) -> Option<Door<'_>> {
         let replica = self.members[at].replica.as_ref()?;
         let state = replica.state();
-        (state.enabled_version >= HEALING_VERSION || (self.has_list() && state.applied.index > 0)).then(
-            || Door {
-                cluster: state.cluster_id,
-                id: self.members[at].id,
-                lineage: state.lineage(),
-                members: &state.members,
-                removed: &state.removed,
-                healing: state.healing,
-                enabled_version: state.enabled_version,
-                has_users: false,
-                applied: state.applied.index,
-                outlook: replica.outlook().map(|outlook| &**outlook),
-                is_current: replica.status().healthy,
-                is_unfit: replica.is_on_probation(),
-                is_split: replica.split().is_some(),
-                is_certified: self.has_list(),
-            },
-        )
+        (state.enabled_version != 0 || (self.has_list() && state.applied.index > 0)).then(|| Door {
+            cluster: state.cluster_id,
+            id: self.members[at].id,
+            lineage: state.lineage(),
+            members: &state.members,
+            removed: &state.removed,
+            healing: state.healing,
+            enabled_version: state.usable_version(),
+            has_users: false,
+            applied: state.applied.index,
+            outlook: replica.outlook().map(|outlook| &**outlook),
+            is_current: replica.status().healthy,
+            is_unfit: replica.is_on_probation(),
+            is_split: replica.split().is_some(),
+            is_certified: self.has_list(),
+        })
     }
 
     /// A member has applied a change. If a machine has asked for it, the member answers that machine.

@@ -145,10 +145,7 @@ export class Monitor extends Store {
   }
 
   async #readThroughOwn({ id }) {
-    const status = await (await this.client.send(this.origin, `/v2/status?member=${id}`, { timeout: TIMEOUT })).json();
-    // An older release ignores the query.
-    if (status.id !== id) throw new Error("another member has answered");
-    return status;
+    return (await this.client.send(this.origin, `/v2/status?member=${id}`, { timeout: TIMEOUT })).json();
   }
 
   #add(member) {

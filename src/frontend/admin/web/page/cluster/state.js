@@ -73,9 +73,7 @@ function healingAdvice(members) {
 export function leaderOf(members) {
   const statuses = statusesOf(members);
   const term = Math.max(...statuses.map((status) => status.term));
-  // A standby of an older release remembers a leader that has lost its quorum.
-  const isSure = (status) => status.leader === status.id || status.healthy || Number.isInteger(status.failuresSurvived);
-  const id = statuses.find((status) => status.term === term && status.leader && isSure(status))?.leader;
+  const id = statuses.find((status) => status.term === term && status.leader)?.leader;
   return members.find((member) => member.id === id && isRunning(member, members));
 }
 
@@ -208,8 +206,7 @@ function* memberProblems(member, members, now) {
     if (member.failingSince) yield unreachable(member, members, now);
   } else if (status.alarms.length > 0) {
     for (const alarm of status.alarms) {
-      // During an upgrade, older members send no advice.
-      const { meaning, remedy } = status.alarmAdvice?.[alarm] ?? { meaning: "see deploy/repair.md", remedy: "Run “quorate status”." };
+      const { meaning, remedy } = status.alarmAdvice[alarm];
       const space = alarm === "NOSPACE" ? ` (${bytes(status.freeDiskBytes)} left)` : "";
       yield { level: "bad", text: `${name} has the alarm ${alarm}: ${meaning}${space}.`, remedy };
     }

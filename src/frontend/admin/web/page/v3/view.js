@@ -2,7 +2,6 @@
 
 import { count, duration, plural } from "../lib/format.js";
 import { html, useStore } from "../lib/ui.js";
-import { Commands } from "../help/commands.js";
 import { unescapeBytes } from "./bytes.js";
 import { PrefixChanges } from "./changes.js";
 import { KeyHistory } from "./history.js";
@@ -21,21 +20,18 @@ export function V3View({ monitor, path }) {
     ${v3?.state === "on" ? html`
       <${History} v3=${v3} name=${member.name} />
       <${Lists} client=${client} v3=${v3} hasV2=${monitor.hasV2} path=${path} />`
-    : html`<${Unavailable} client=${client} state=${v3?.state} />`}
+    : html`<${Unavailable} state=${v3?.state} />`}
   </section>`;
 }
 
-function Unavailable({ client, state }) {
+function Unavailable({ state }) {
   if (state === "migrating") {
     return html`<p class="message warning" role="status">v3 is off while this cluster copies the keys of an etcd. It starts after the cut-over.</p>`;
   }
   if (state !== "off") {
-    return html`<p class="message warning" role="status">The program of this member was built without the cargo feature <code>v3</code>, or is too old.</p>`;
+    return html`<p class="message warning" role="status">The program of this member was built without the cargo feature <code>v3</code>.</p>`;
   }
-  return html`
-    <p class="message warning" role="status">v3 is off. A new cluster turns it on when a majority of its members has started.
-      After an upgrade, run <code>quorate ctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
-    <${Commands} client=${client} items=${[{ what: "Turn v3 on", curl: ["/v2/upgrade", "-XPOST"], etcdctl: "upgrade finish" }]} />`;
+  return html`<p class="message warning" role="status">v3 is off. A new cluster turns it on when a majority of its members has started.</p>`;
 }
 
 function History({ v3: { revision, oldestRevision, compactedRevision, historyAge }, name }) {
