@@ -93,7 +93,7 @@ class Member:
         ]
         self.process: subprocess.Popen[bytes] | None = None
 
-    def __enter__(self) -> "Member":
+    def __enter__(self) -> Member:
         return self
 
     def __exit__(self, *_: object) -> None:

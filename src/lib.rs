@@ -28,7 +28,8 @@
 //! ```
 //!
 //! **[The guide](guide)** leads from this member to replicas that come and go. It covers probes, updates,
-//! scaling, backups and tests, and ends with a complete service.
+//! scaling, backups and tests, and [what a member does inside your program](guide#inside-your-program). It ends with
+//! a complete service.
 //!
 //! | to | see |
 //! | --- | --- |
@@ -64,30 +65,6 @@
 //!
 //! A v2 and a v3 election exclude each other [only for some names](v3::Client::lock).
 //!
-//! # Inside your program
-//!
-//! - **Threads.** A member starts about nine. Its client port, registrations, locks and views are
-//!   tasks on your runtime, and end with it.
-//! - **Ports.** Clients may take all but 1,024 file descriptors. See [`Config::without_client_port`].
-//! - **Failures.** A failed disk or a panic stops the member, and not your program, unless that has
-//!   `panic = "abort"`. [`Server::ended`] tells you. No other setting of your profile matters for safety.
-//! - **Logs** are events of `tracing`, inside a span `member` with the name. Where one names a flag, such
-//!   as `-force-new-cluster`, use the field of [`Config`] with that name.
-//! - **Systems.** Linux on x86-64 and aarch64. macOS is only for development: the Rust code passes
-//!   `cargo check` for it, but has never run there. On Apple silicon, the crate `raft` needs a
-//!   `protoc` 3.x in `PROTOC`.
-//!
-//! The dependencies can affect your build:
-//!
-//! | you have | effect | remedy |
-//! | --- | --- | --- |
-//! | `log` with a feature such as `release_max_level_info` | A compile error, because `raft-engine` sets `max_level_trace` and `release_max_level_debug`. | Drop your feature, and call `log::set_max_level`. |
-//! | `rustls` with its default provider | Quorate adds `ring`. With two providers, your `ClientConfig::builder()` panics. | Call `install_default()` of your provider first. Quorate installs none. |
-//! | `reqwest` 0.13 without a TLS feature | Quorate turns on `rustls-no-provider`, so your `reqwest::Client::new()` panics. | Turn on its feature `rustls`, or first call `rustls::crypto::ring::default_provider().install_default()`. |
-//! | `openssl` | It is compiled and linked statically, and may not find the system's CA certificates. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
-//! | `cargo audit` | It fails for RUSTSEC-2024-0437 (recursion in `protobuf` 2), and warns that `fxhash` and `instant` are unmaintained. | Pass `--ignore RUSTSEC-2024-0437`. That crate decodes only Raft's messages, from members. |
-//! | `prometheus` 0.13 | Its default registry gets the metrics `raft_engine_*`. | Use a registry of your own. |
-//!
 //! # Features
 //!
 //! The default features are for the binaries `quorate` and `etcdctl`. Other programs compile faster without them:
@@ -115,14 +92,12 @@ mod limits;
 mod logging;
 mod member;
 mod net;
-#[cfg(test)]
-#[path = "../tests/support/process.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the integration tests")]
-mod process;
 mod proto;
 mod server;
 mod storage;
 mod system;
+#[cfg(test)]
+mod test_support;
 mod text;
 mod tls;
 #[cfg(feature = "server")]
@@ -132,12 +107,10 @@ mod transport;
 mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;
-#[cfg(test)]
-#[path = "../tests/support/wait.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the integration tests")]
-mod wait;
 
-use quorate_core::{auth, fleet, replica, store, strict};
+use quorate_core::{auth, fleet, history, replica, store};
+#[cfg(test)]
+use test_support::{process, wait};
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.
@@ -156,43 +129,11 @@ pub use server::config::Config;
 pub use server::{LeaveError, RecoverError, RecoveryPlan, Server, ServerError, StartError, StopCause};
 pub use store::Action;
 
-// Rustdoc has no other pages of the manual. Of two definitions of a link, the first one counts.
 #[cfg(doc)]
-/// How to build, deploy and test a service with a member inside.
-///
-/// [backup]: #other-pages
-/// [discovery]: #other-pages
-/// [example]: #a-complete-service
-/// [healing]: #other-pages
-/// [manifest]: #its-manifest
-/// [repair]: #other-pages
-/// [secret]: #other-pages
-/// [sizing]: #other-pages
-/// [tls]: #other-pages
-/// [upgrade]: #other-pages
-///
-#[doc = include_str!("../deploy/embed.md")]
-///
-/// ## Other pages
-///
-/// This guide is a page of the manual in the directory `deploy` of the repository. Its links lead to
-/// `backup.md`, `discovery.md`, `healing.md`, `repair.md`, `secret.md`, `sizing.md`, `tls.md` and
-/// `upgrade.md` there.
-///
-/// # A complete service
-///
-/// It also needs the crates `axum` and `tracing-subscriber`.
-///
-/// ```no_run
-#[doc = include_str!("embed/examples/service.rs")]
-/// ```
-///
-/// ## Its manifest
-///
-/// ```yaml
-#[doc = include_str!("embed/examples/service.yaml")]
-/// ```
-pub mod guide {}
+pub mod guide;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod internals;
 
 /// The types of the fields of a [`Config`].
 pub mod config {
@@ -211,59 +152,4 @@ pub mod error {
     pub use crate::server::config::{ConfigError, UrlError};
     pub use crate::storage::StorageError;
     pub use crate::tls::TlsError;
-}
-
-/// The modules of the crate, for its own programs, tests and benchmarks. They may change in any release.
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-#[allow(missing_docs)]
-pub mod internals {
-    /// The commit of the source.
-    pub const COMMIT: &str = crate::COMMIT;
-
-    /// Whether the library was compiled with full optimization.
-    pub const IS_OPTIMIZED: bool = option_env!("QUORATE_UNOPTIMIZED").is_none();
-
-    pub mod member {
-        pub use crate::member::*;
-    }
-    pub mod auth {
-        pub use crate::auth::*;
-    }
-    pub mod v2_client {
-        pub use crate::v2_client::*;
-    }
-    pub mod discovery {
-        pub use crate::discovery::*;
-    }
-    pub mod frontend {
-        pub use crate::frontend::*;
-    }
-    pub mod proto {
-        pub use crate::proto::*;
-    }
-    pub mod replica {
-        pub use crate::replica::*;
-    }
-    pub mod server {
-        pub use crate::server::*;
-    }
-    pub mod storage {
-        pub use crate::storage::*;
-    }
-    pub mod store {
-        pub use crate::store::*;
-    }
-    pub mod tls {
-        pub use crate::tls::*;
-    }
-    pub mod tools {
-        pub use crate::tools::*;
-    }
-    pub mod transfer {
-        pub use crate::transfer::*;
-    }
-    pub mod transport {
-        pub use crate::transport::*;
-    }
 }

@@ -2,7 +2,7 @@
 
 pub mod auth;
 pub mod fleet;
+pub mod history;
 pub mod proto;
 pub mod replica;
 pub mod store;
-pub mod strict;

@@ -157,7 +157,7 @@ impl Service {
     ) -> Result<bool, DiscoveryError> {
         let condition =
             index.map_or_else(|| "prevExist=false".to_owned(), |index| format!("prevIndex={index}"));
-        let ttl = room.ttl_seconds().map(|seconds| format!("&ttl={seconds}")).unwrap_or_default();
+        let ttl = room.ttl_seconds().map_or_default(|seconds| format!("&ttl={seconds}"));
         let path = format!("{ROOM_SUFFIX}?{condition}{ttl}");
         let value = serde_json::to_string(room).expect("all keys are texts");
         Ok(matches!(self.request(Method::PUT, &path, Some(&value)).await?, Reply::Node(..)))

@@ -281,7 +281,7 @@ async fn recording(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/v2/keys/token", listener.local_addr().unwrap());
     let serve = async move {
-        for index in 0.. {
+        for index in 0..usize::MAX {
             let (status, body) = &answers[index.min(answers.len() - 1)];
             let (mut socket, _) = listener.accept().await.unwrap();
             let mut bytes = [0; 4096];

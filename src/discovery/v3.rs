@@ -248,7 +248,7 @@ fn is_permanent(status: &Status) -> bool {
 fn describe(failures: &[(Url, Failure)]) -> String {
     let reasons = failures.iter().map(|(endpoint, failure)| match failure {
         Failure::Settings(reason) => reason.clone(),
-        Failure::NotSent(unreachable) => unreachable.0.clone(),
+        Failure::NotSent(unreachable) => unreachable.text.clone(),
         Failure::Login(status) | Failure::Sent(status) if status.code() == Code::DeadlineExceeded => {
             format!("{} does not respond", origin(endpoint))
         }

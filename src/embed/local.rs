@@ -86,7 +86,7 @@ pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) 
 
 pub(super) async fn write(member: &Local, write: Write) -> Result<Node, Error> {
     let handle = member.serving()?;
-    check_size(write.value.as_deref().unwrap_or_default(), member.front.config().max_body_bytes)?;
+    check_size(write.value.as_deref().unwrap_or_default(), member.front.config().limits.max_body_bytes)?;
     let key = Key::parse(write.key.as_bytes());
     let ttl = write.ttl.map(|ttl| ttl.as_millis().max(1) as u64);
     let refresh = write.value.is_none();
@@ -193,7 +193,7 @@ pub(super) fn new_discovery_url(member: &Local, size: u32) -> BoxFuture<'_, Resu
         member.serving()?;
         let config = member.front.config();
         // The announced URLs come last.
-        let Some(base) = config.client_urls.last().filter(|_| config.enable_v2) else {
+        let Some(base) = config.browsers.client_urls.last().filter(|_| config.apis.enable_v2) else {
             return Err(Error::Invalid("a discovery service needs a client port with the v2 API".to_owned()));
         };
         let token = member.front.new_token(size).await.map_err(|error| Error::from_member(&error, false))?;
@@ -206,7 +206,7 @@ pub(super) fn members(handle: &Handle) -> Vec<Member> {
 }
 
 pub(super) fn leader(handle: &Handle) -> Result<Member, Error> {
-    let leader = handle.summary().members.get(&handle.status().leader).cloned();
+    let leader = handle.summary().members.get(&handle.status().condition.leader).cloned();
     leader.ok_or_else(|| Error::from_member(&BackendError::NoLeader, false))
 }
 
@@ -242,7 +242,7 @@ fn convert(node: &store::Node, clock: ClockReading) -> Node {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Node {
         key: text(node.key()),
-        value: node.value().map(text).unwrap_or_default(),
+        value: node.value().map_or_default(text),
         dir: node.is_dir(),
         ttl: node
             .deadline()

@@ -5,7 +5,7 @@ use super::types::Node;
 use std::time::Duration;
 
 /// The longest time to live. Much more overflows in an etcd, and the key would expire at once.
-pub(super) const TTL_MAX: Duration = Duration::from_secs(200 * 365 * 86_400);
+pub(super) const TTL_MAX: Duration = Duration::from_hours(200 * 365 * 24);
 
 /// Limits a time to live that is renewed. A shorter one would need over ten writes per second.
 pub(super) fn renewable(ttl: Duration) -> Duration {

@@ -40,7 +40,7 @@ pub(crate) use admin::status_document;
 pub(crate) use front::Front;
 pub use port::serve;
 pub use shared::access::jwt::Jwt;
-pub use shared::config::{EtcdVersion, ServeConfig};
+pub use shared::config::{Apis, Browsers, EtcdVersion, Limits, Listeners, Logins, ServeConfig, Timeouts};
 pub use shared::diversion::Diversion;
 pub(crate) use shared::peer_urls::check as check_peer_urls;
 #[cfg(test)]

@@ -106,7 +106,7 @@ fn serve(store: &mut Store, key: &Key, request: KeysRequest, clock: ClockReading
             Err(error) => check_error(&error),
         },
         KeysRequest::Watch { watch, timeout } => {
-            assert!(timeout.is_none_or(|timeout| timeout <= Duration::from_secs(86_400)));
+            assert!(timeout.is_none_or(|timeout| timeout <= Duration::from_hours(24)));
             let since = if watch.since == 0 { store.index() } else { watch.since };
             if let Ok(Some(event)) = store.history().scan(key, watch.recursive, since) {
                 let line = render::event(&event, &clock, false).into_bytes();

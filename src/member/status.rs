@@ -2,9 +2,8 @@
 
 use super::metrics::DurationCounts;
 use super::view::{Member, Summary};
-use crate::replica::{AlarmKind, DiskHealth, Outlook, Probation, RaisedAlarm, Reserve};
+use crate::replica::{AlarmKind, Condition, Probation, RaisedAlarm};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A member's view of the cluster.
@@ -18,36 +17,19 @@ pub struct Status {
     pub start_phase: String,
     /// The id of the cluster; 0 if it has none yet.
     pub cluster_id: u64,
-    /// The id of the leader; 0 if none is known.
-    pub leader: u64,
+    /// What the core has last reported.
+    pub condition: Condition,
     /// How long this member has known the leader.
     pub leader_uptime: Duration,
     /// Time since this member last heard from a working leader, or was one. `None` if it has not since
     /// it started.
     pub leader_contact: Option<Duration>,
-    /// Whether the cluster keeps its quorum if this member stops now.
-    pub can_stop: bool,
-    /// How well the cluster is prepared for failures. `None` without a working leader, or if its program does
-    /// not say.
-    pub reserve: Option<Reserve>,
-    /// What the leader has recently reported on self-healing.
-    pub outlook: Option<Arc<Outlook>>,
-    /// Whether this member has started too recently for an update to stop its next machine.
-    pub is_on_probation: bool,
     /// Whether this member leads, and has found that its discovery token belongs to another cluster.
     pub has_lost_token: bool,
     /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
     pub awaited_voters: Vec<String>,
-    /// The state of the disk that holds the log.
-    pub disk: DiskHealth,
     /// Time since the thread that runs Raft last made progress. It runs at least with each heartbeat.
     pub core_delay: Duration,
-    /// The current Raft term.
-    pub term: u64,
-    /// The highest log index that is known to be committed.
-    pub commit: u64,
-    /// The highest log index that is applied.
-    pub applied: u64,
     /// Number of keys that have expired since the process started.
     pub expired: u64,
     /// Whether the cluster can rely on this member: the member takes part in it, has its vote or is a
@@ -90,16 +72,22 @@ pub enum Alarm {
 }
 
 impl Status {
+    /// Whether this member takes itself for the leader.
+    pub fn is_leader(&self) -> bool {
+        self.condition.leader != 0 && self.condition.leader == self.id
+    }
+
     /// What a member that has just started waits for, in a cluster that protects itself against updates.
     pub(crate) fn probation(&self, summary: &Summary) -> Option<String> {
-        let safety = self.outlook.as_ref().and_then(|outlook| outlook.safety);
-        let applies = self.is_on_probation && summary.healing_settings().guards_updates();
+        let safety = self.condition.outlook.as_ref().and_then(|outlook| outlook.safety);
+        let applies = self.condition.is_on_probation && summary.healing_settings().guards_updates();
         applies.then(|| Probation::describe(safety, &summary.member_infos))
     }
 
     /// Whether a member is a standby that has stopped or is silent, and that self-healing will drop.
     pub(crate) fn is_gone(&self, summary: &Summary, id: u64) -> bool {
-        let is_silent = self.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
+        let is_silent =
+            self.condition.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
         let is_gone =
             |info: &crate::replica::MemberInfo| info.is_spare() && (is_silent || info.departure().is_some());
         id != self.id

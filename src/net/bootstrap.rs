@@ -9,6 +9,7 @@
 //!
 //! etcd ignores the header, and shows nothing.
 
+use crate::history::HistoryId;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 
@@ -18,32 +19,24 @@ const BOOTSTRAP: HeaderName = HeaderName::from_static("x-quorate-bootstrap");
 /// What a member says if it refuses a request.
 pub(crate) const REFUSAL: &str = "this member does not belong to the bootstrap that the request names";
 
-/// The random values of a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bootstrap {
-    /// The value of the bootstrap itself. A recovery keeps it, and a restore gets a new one.
-    pub(crate) id: u64,
-    /// The value of the latest recovery, or else `id`.
-    pub(crate) latest: u64,
+/// Returns the history that the headers of a response show.
+pub(crate) fn shown_in(headers: &HeaderMap) -> Option<HistoryId> {
+    let (first, last) = headers.get(BOOTSTRAP)?.to_str().ok()?.split_once('-')?;
+    Some(HistoryId {
+        bootstrap: u64::from_str_radix(first, 16).ok()?,
+        latest: u64::from_str_radix(last, 16).ok()?,
+    })
 }
 
-impl Bootstrap {
-    /// Returns what the headers of a response show.
-    pub(crate) fn shown_in(headers: &HeaderMap) -> Option<Self> {
-        let (id, latest) = headers.get(BOOTSTRAP)?.to_str().ok()?.split_once('-')?;
-        Some(Self { id: u64::from_str_radix(id, 16).ok()?, latest: u64::from_str_radix(latest, 16).ok()? })
-    }
-
-    /// Adds a member's bootstrap to the headers of a response.
-    pub(crate) fn show(own: Option<Self>, headers: &mut HeaderMap) {
-        let value = own.map_or(HeaderValue::from_static("none"), |Self { id, latest }| {
-            HeaderValue::try_from(format!("{id:x}-{latest:x}")).expect("digits are valid")
-        });
-        headers.insert(BOOTSTRAP, value);
-    }
+/// Adds a member's history to the headers of a response.
+pub(crate) fn show(own: Option<HistoryId>, headers: &mut HeaderMap) {
+    let value = own.map_or(HeaderValue::from_static("none"), |HistoryId { bootstrap, latest }| {
+        HeaderValue::try_from(format!("{bootstrap:x}-{latest:x}")).expect("digits are valid")
+    });
+    headers.insert(BOOTSTRAP, value);
 }
 
-/// The [`Bootstrap::id`] that may serve a request. `None` means any.
+/// The [`HistoryId::bootstrap`] that may serve a request. `None` means any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Expected(pub(crate) Option<u64>);
 
@@ -61,29 +54,13 @@ impl Expected {
     }
 
     /// Whether a member with this bootstrap may execute the request.
-    pub(crate) fn admits(self, own: Option<Bootstrap>) -> bool {
-        self.0.is_none() || self.0 == own.map(|own| own.id)
+    pub(crate) fn admits(self, own: Option<HistoryId>) -> bool {
+        self.0.is_none() || self.0 == own.map(|own| own.bootstrap)
     }
 
     /// Whether the headers of the response show that the member has not executed the request.
     pub(crate) fn is_refused(self, headers: &HeaderMap) -> bool {
-        headers.contains_key(BOOTSTRAP) && !self.admits(Bootstrap::shown_in(headers))
-    }
-}
-
-/// The bootstrap to which the position of a reader belongs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Anchor(Option<u64>);
-
-impl Anchor {
-    pub(crate) fn new(current: Option<u64>) -> Self {
-        Self(current)
-    }
-
-    /// Whether the client now uses another bootstrap than at first. Its revisions and indexes mean nothing to the reader.
-    pub(crate) fn has_moved(&mut self, current: Option<u64>) -> bool {
-        self.0 = self.0.or(current);
-        current.is_some() && current != self.0
+        headers.contains_key(BOOTSTRAP) && !self.admits(shown_in(headers))
     }
 }
 
@@ -93,7 +70,8 @@ mod tests {
 
     #[test]
     fn the_member_and_the_client_agree_on_a_refusal() {
-        let (own, recovered) = (Bootstrap { id: 0xa, latest: 0xa }, Bootstrap { id: 0xa, latest: 0xc });
+        let (own, recovered) =
+            (HistoryId { bootstrap: 0xa, latest: 0xa }, HistoryId { bootstrap: 0xa, latest: 0xc });
         for (expected, member, is_served) in [
             (None, None, true),
             (None, Some(own), true),
@@ -106,8 +84,8 @@ mod tests {
             assert_eq!(Expected::named_in(&request).unwrap().admits(member), is_served);
             let mut response = HeaderMap::new();
             assert!(!Expected(expected).is_refused(&response), "an etcd refuses nothing");
-            Bootstrap::show(member, &mut response);
-            assert_eq!(Bootstrap::shown_in(&response), member);
+            show(member, &mut response);
+            assert_eq!(shown_in(&response), member);
             assert_eq!(Expected(expected).is_refused(&response), !is_served);
         }
     }

@@ -3,7 +3,7 @@
 //! A member accepts a watch at any future revision or index, and then stays silent. A watcher that finds
 //! its member below a position that has existed therefore makes a linearizable read. If the member only
 //! lags, that read returns at least this position. Another bootstrap may have passed the position already, so the
-//! watcher also keeps an [`Anchor`](super::bootstrap::Anchor).
+//! watcher also keeps an [`Anchor`](crate::history::Anchor).
 
 use std::fmt::Display;
 

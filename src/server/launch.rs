@@ -24,6 +24,7 @@ use super::tasks::Tasks;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
+use crate::frontend::{Apis, Browsers, Limits, Listeners, Logins, Timeouts};
 use crate::member::driver::input::DriverInput;
 use crate::member::driver::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
@@ -53,7 +54,7 @@ const SLOW_CALL: Duration = Duration::from_millis(300);
 const TUNNELS_QUEUED_MAX: usize = 64;
 
 /// Replaces longer times, which would overflow an `Instant`.
-const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Why a member is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,15 +232,15 @@ impl Launch<'_> {
     ) -> (Serving, Vec<Listener>) {
         let Self { config, tls, tasks, .. } = self;
         let forwarder = (self.purpose == Purpose::Forward).then(|| Forwarder::new(self.machine, config, tls));
-        let serve_config = frontend::ServeConfig {
+        let mut serve_config = frontend::ServeConfig {
             diversion: forwarder.clone().map(|forwarder| forwarder as _),
-            metrics_addresses: ports.metrics_addresses,
-            optional_tls_addresses: ports.optional_tls_addresses,
             takes_over,
-            jwt: jwt.map(Arc::new),
             core_runtime: Some(self.core.clone()),
             ..serve_config(config, tls)
         };
+        serve_config.logins.jwt = jwt.map(Arc::new);
+        serve_config.listeners.metrics_addresses = ports.metrics_addresses;
+        serve_config.listeners.optional_tls_addresses = ports.optional_tls_addresses;
         let is_founding = matches!(way, Way::Found | Way::Seek)
             && !config.joins_listed_members()
             && config.bootstrap().is_ok();
@@ -508,36 +509,52 @@ fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConfig {
 
 fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
     frontend::ServeConfig {
-        max_body_bytes: config.max_request_bytes,
-        client_memory_bytes: client_memory_bytes(config),
-        cors: config.cors.clone(),
-        host_whitelist: config.host_whitelist.clone(),
-        web_editing: config.web_editing,
-        strict_reads: config.strict_reads,
-        auth_guest: config.auth_guest,
-        enable_v2: config.enable_v2,
-        enable_gateway: config.enable_grpc_gateway,
-        report_v3: config.report_v3,
-        is_etcd3: config.is_etcd3,
-        slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),
-        needs_stable_peers: config.is_etcd3 && config.strict_reconfig_check,
-        auth_token_ttl: config.auth_token_ttl.min(FOREVER),
-        max_streams: config.max_streams,
-        ping_interval: config.grpc_keepalive_interval.min(FOREVER),
-        ping_timeout: config.grpc_keepalive_timeout.min(FOREVER),
-        max_txn_ops: config.max_txn_ops,
-        watch_progress_interval: config.watch_progress_interval,
-        election_timeout: config.election_timeout,
-        tls_ports: tls.all().map(|(name, port)| (name, Arc::clone(port))).collect(),
+        limits: Limits {
+            max_body_bytes: config.max_request_bytes,
+            client_memory_bytes: client_memory_bytes(config),
+            max_streams: config.max_streams,
+            max_txn_ops: config.max_txn_ops,
+            max_connections_per_address: config.max_connections_per_address,
+            ..Limits::default()
+        },
+        browsers: Browsers {
+            cors: config.cors.clone(),
+            host_whitelist: config.host_whitelist.clone(),
+            web_editing: config.web_editing,
+            client_urls: texts(&[&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat()),
+        },
+        apis: Apis {
+            strict_reads: config.strict_reads,
+            enable_v2: config.enable_v2,
+            enable_gateway: config.enable_grpc_gateway,
+            report_v3: config.report_v3,
+            is_etcd3: config.is_etcd3,
+            slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),
+            needs_stable_peers: config.is_etcd3 && config.strict_reconfig_check,
+        },
+        logins: Logins {
+            auth_guest: config.auth_guest,
+            auth_token_ttl: config.auth_token_ttl.min(FOREVER),
+            certified_users: config.client_cert_auth,
+            ..Logins::default()
+        },
+        timeouts: Timeouts {
+            ping_interval: config.grpc_keepalive_interval.min(FOREVER),
+            ping_timeout: config.grpc_keepalive_timeout.min(FOREVER),
+            watch_progress_interval: config.watch_progress_interval,
+            election_timeout: config.election_timeout,
+            request_timeout: config.request_timeout(),
+            shutdown_grace: DRAIN_TIMEOUT,
+            ..Timeouts::default()
+        },
+        listeners: Listeners {
+            tls_ports: tls.all().map(|(name, port)| (name, Arc::clone(port))).collect(),
+            container_bridges: config.container_bridges.clone(),
+            ..Listeners::default()
+        },
         client_tls: config.client_tls.clone(),
-        certified_users: config.client_cert_auth,
-        container_bridges: config.container_bridges.clone(),
         secret_fingerprints: config.secret_fingerprints(),
-        max_connections_per_address: config.max_connections_per_address,
-        client_urls: texts(&[&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat()),
         announcement: Some((config.name.clone(), config.announced_client_urls())),
-        request_timeout: config.request_timeout(),
-        shutdown_grace: DRAIN_TIMEOUT,
         ..frontend::ServeConfig::default()
     }
 }

@@ -10,6 +10,7 @@
 
 use super::config::Config;
 use crate::member::memory::MemoryBudget;
+use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
 use std::fs;
 use std::path::Path;
 
@@ -96,11 +97,13 @@ fn group_limit(read: ReadFile) -> u64 {
 /// In a container, the group of the process may be mounted as the root, which is the last parent.
 fn lowest_limit(read: ReadFile, &LimitFile { controller, file, label }: &LimitFile) -> u64 {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    let group = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        controllers.split(',').any(|name| name == controller).then_some(group)
-    });
-    let limits = Path::new(group.unwrap_or_default()).ancestors().filter_map(|group| {
+    let groups = ProcessCGroups::from_read(groups.as_bytes()).map_or_else(|_| Vec::new(), |groups| groups.0);
+    let has_controller = |group: &&ProcessCGroup| match controller {
+        "" => group.controllers.is_empty(),
+        _ => group.controllers.iter().any(|name| name == controller),
+    };
+    let group = groups.iter().find(has_controller).map_or("", |group| group.pathname.trim_start_matches('/'));
+    let limits = Path::new(group).ancestors().filter_map(|group| {
         let text = read(&Path::new("/sys/fs/cgroup").join(controller).join(group).join(file))?;
         text.lines().find_map(|line| line.strip_prefix(label)?.parse().ok()) // "max" means no limit
     });

@@ -395,7 +395,7 @@ impl Server {
     /// Transfers leadership to another member, if this one is the leader. Without the transfer, the
     /// cluster would accept no writes until the election timeout.
     async fn transfer_leadership(&self) {
-        let is_leader = |status: &Status| status.leader == status.id && self.handle.end().is_none();
+        let is_leader = |status: &Status| status.condition.leader == status.id && self.handle.end().is_none();
         if !is_leader(&self.handle.status()) || self.handle.summary().members.len() < 2 {
             return;
         }

@@ -17,7 +17,7 @@ use crate::text::setting::{Audience, Remedy};
 pub enum StorageError {
     /// Another process uses the data directory.
     #[error("{} is in use by another running member{}; stop that member, or use another data directory",
-        .path.display(), .pid.map(|pid| format!(" (process {pid})")).unwrap_or_default())]
+        .path.display(), .pid.map_or_default(|pid| format!(" (process {pid})")))]
     Locked {
         /// The lock file.
         path: PathBuf,

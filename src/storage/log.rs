@@ -2,7 +2,6 @@
 //!
 //! The fsync of the log is the only disk write that must complete before a request is acknowledged.
 
-use crate::strict::Strict as _;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -175,12 +174,12 @@ impl Log {
     /// Reads at least one of the entries after `previous`, and verifies their order.
     fn read_after(&self, mut previous: LogPosition, last: LogPosition) -> Result<Vec<Entry>, StorageError> {
         let damaged = |reason| Err(StorageError::corrupt(&self.dir, format!("{reason}; {ADVICE_REJOIN}")));
-        let entries = self.read(previous.index.plus(1), last.index)?;
+        let entries = self.read(previous.index.strict_add(1), last.index)?;
         if entries.is_empty() {
             return damaged(format!("its last entry is {previous} instead of {last}"));
         }
         for entry in &entries {
-            if entry.index != previous.index.plus(1) || entry.term < previous.term {
+            if entry.index != previous.index.strict_add(1) || entry.term < previous.term {
                 return damaged(format!("entry {} follows {previous}", LogPosition::of(entry)));
             }
             previous = LogPosition::of(entry);
@@ -256,7 +255,7 @@ impl Log {
         }
         let meta = LogMeta { base, ..state.meta.clone() };
         let mut batch = LogBatch::default();
-        batch.add_command(REGION, Command::Compact { index: base.index.plus(1) });
+        batch.add_command(REGION, Command::Compact { index: base.index.strict_add(1) });
         // The new base must be durable before a file is removed.
         self.write(&mut state, batch, meta, true)
     }
@@ -270,7 +269,7 @@ impl Log {
         let mut state = self.lock();
         let mut batch = LogBatch::default();
         if let Some(last) = self.engine.last_index(REGION) {
-            batch.add_command(REGION, Command::Compact { index: last.plus(1) });
+            batch.add_command(REGION, Command::Compact { index: last.strict_add(1) });
         }
         let hard_state = HardState { commit: hard_state.commit.min(base.index), ..hard_state.clone() };
         let meta = LogMeta { base, last: base, hard_state, ..state.meta.clone() };
@@ -292,7 +291,7 @@ impl Log {
         sync: bool,
     ) -> Result<(), StorageError> {
         self.check_health()?;
-        meta.batch = meta.batch.plus(1);
+        meta.batch = meta.batch.strict_add(1);
         batch.put(REGION, META_KEY.to_vec(), meta.encode()).map_err(|e| self.failed(e))?;
         crash_point!("log.writing");
         self.engine.write(&mut batch, sync).map_err(|e| self.failed(e))?;
@@ -320,24 +319,24 @@ impl Log {
             return Ok(());
         }
         let mut batch = LogBatch::default();
-        batch.add_command(REGION, Command::Compact { index: last_stale.plus(1) });
+        batch.add_command(REGION, Command::Compact { index: last_stale.strict_add(1) });
         self.write(&mut state, batch, meta, true)
     }
 
     /// Fails if `entries` would leave a gap in the log. The engine would panic.
     fn check_order(&self, entries: &[Entry], meta: &LogMeta) -> Result<(), StorageError> {
         let first = entries[0].index;
-        let continues = first > meta.base.index && first <= meta.last.index.plus(1);
+        let continues = first > meta.base.index && first <= meta.last.index.strict_add(1);
         let dense = entries
             .windows(2)
-            .all(|pair| pair[0].index.plus(1) == pair[1].index && pair[0].term <= pair[1].term);
+            .all(|pair| pair[0].index.strict_add(1) == pair[1].index && pair[0].term <= pair[1].term);
         if continues && dense {
             return Ok(());
         }
         let last = entries[entries.len() - 1].index;
         Err(self.invalid(format!(
             "appending {first}..={last} to a log of {}..={}",
-            meta.base.index.plus(1),
+            meta.base.index.strict_add(1),
             meta.last.index
         )))
     }

@@ -60,7 +60,9 @@ impl LogMeta {
     /// Decodes and verifies metadata. Errors name the log's directory `dir`.
     pub(crate) fn decode(dir: &Path, bytes: &[u8]) -> Result<LogMeta, StorageError> {
         let words: Vec<u64> = bytes
-            .chunks_exact(8)
+            .as_chunks::<8>()
+            .0
+            .iter()
             .map(|word| word.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
             .collect();
         if let Some(&found) = words.first().filter(|format| **format > FORMAT) {
@@ -129,7 +131,7 @@ impl SyncedBatch {
         let bytes: [u8; 16] = bytes.try_into().ok()?;
         let (batch, checksum) = bytes.split_at(8);
         let intact = xxh3_64(batch).to_le_bytes() == checksum;
-        intact.then(|| batch.try_into().map(u64::from_le_bytes).unwrap_or_default())
+        intact.then(|| batch.try_into().map_or_default(u64::from_le_bytes))
     }
 
     /// Writes the number without an fsync. Ignores errors, because the file only serves to detect

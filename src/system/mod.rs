@@ -12,15 +12,15 @@ pub(crate) use calls::*;
 
 #[cfg(target_os = "linux")]
 mod calls {
-    use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags};
-    use rustix::process::{self, PidfdFlags, PidfdGetfdFlags, Signal};
+    use rustix::fs::{Advice, AtFlags, CWD, StatxAttributes, StatxFlags};
+    use rustix::process::{self, Signal};
     use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
-    use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+    use std::os::fd::AsFd;
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
-    use std::path::{Path, PathBuf};
+    use std::path::Path;
     use std::time::Duration;
 
     /// A monotonic clock that keeps running during a suspend.
@@ -47,22 +47,6 @@ mod calls {
         Ok(rustix::fs::syncfs(file)?)
     }
 
-    /// Creates a file without a name, for [`link_unnamed`].
-    pub(crate) fn create_unnamed(directory: &Path, mode: u32) -> io::Result<File> {
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::open(directory, flags, Mode::from_raw_mode(mode))?);
-        // Without `/proc`, the file could never get a name.
-        path_in_proc(&file).metadata().map(|_| file)
-    }
-
-    pub(crate) fn link_unnamed(file: &File, name: &Path) -> io::Result<()> {
-        Ok(rustix::fs::linkat(CWD, path_in_proc(file), CWD, name, AtFlags::SYMLINK_FOLLOW)?)
-    }
-
-    fn path_in_proc(file: &File) -> PathBuf {
-        format!("/proc/self/fd/{}", file.as_raw_fd()).into()
-    }
-
     /// Creates a file without a name that needs no writable disk.
     #[cfg(all(feature = "server", feature = "v3"))]
     pub(crate) fn memory_file() -> io::Result<File> {
@@ -71,12 +55,6 @@ mod calls {
             // A sandbox may forbid the call.
             Err(refusal) => tempfile::tempfile().map_err(|_| refusal.into()),
         }
-    }
-
-    /// Like `dup`, which safe code cannot call with a number. It needs Linux 5.6, and containers may forbid it.
-    pub(crate) fn duplicate_descriptor(number: i32) -> io::Result<OwnedFd> {
-        let own = process::pidfd_open(process::getpid(), PidfdFlags::empty())?;
-        Ok(process::pidfd_getfd(own, number, PidfdGetfdFlags::empty())?)
     }
 
     /// Closes the connection if sent data is not acknowledged in this time.
@@ -136,7 +114,7 @@ mod calls {
     use rustix::time::ClockId;
     use std::fs::File;
     use std::io;
-    use std::os::fd::{AsFd, OwnedFd};
+    use std::os::fd::AsFd;
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
     use std::time::Duration;
@@ -165,20 +143,8 @@ mod calls {
         needs_linux()
     }
 
-    pub(crate) fn create_unnamed(_: &Path, _: u32) -> io::Result<File> {
-        needs_linux()
-    }
-
-    pub(crate) fn link_unnamed(_: &File, _: &Path) -> io::Result<()> {
-        needs_linux()
-    }
-
     pub(crate) fn memory_file() -> io::Result<File> {
         tempfile::tempfile()
-    }
-
-    pub(crate) fn duplicate_descriptor(_: i32) -> io::Result<OwnedFd> {
-        needs_linux()
     }
 
     pub(crate) fn set_send_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {

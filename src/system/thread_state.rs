@@ -1,11 +1,10 @@
 //! What the kernel reports about a thread of this process. See proc_pid_stat(5).
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The unit of CPU times in `/proc`.
-const CLOCK_TICK: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
@@ -32,25 +31,31 @@ impl ThreadState {
     }
 
     pub(crate) fn read(file: &Path) -> Option<Self> {
-        Self::parse(&fs::read_to_string(file).ok()?)
-    }
-
-    fn parse(stat: &str) -> Option<Self> {
-        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-        let activity = match fields.next()? {
-            "R" => Activity::Runnable,
-            "D" => Activity::Disk,
+        let stat = Stat::from_file(file).ok()?;
+        let activity = match stat.state {
+            'R' => Activity::Runnable,
+            'D' => Activity::Disk,
             _ => Activity::Blocked,
         };
-        let (user, system): (f64, f64) = (fields.nth(10)?.parse().ok()?, fields.next()?.parse().ok()?);
-        Some(Self { activity, cpu_time: CLOCK_TICK.mul_f64(user + system) })
+        Some(Self { activity, cpu_time: cpu_time(&stat) })
     }
+}
+
+/// The user and system time of a thread or a process.
+pub(crate) fn cpu_time(stat: &Stat) -> Duration {
+    Duration::from_millis((stat.utime + stat.stime) * 1000 / rustix::param::clock_ticks_per_second())
 }
 
 #[cfg(all(test, target_os = "linux"))]
 #[test]
 fn states_are_read() {
-    let state = ThreadState::parse("71 (a) b) D 1 70 70 0 -1 4194368 812 0 3 0 250 50 9 9 20 0 12");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &file,
+        format!("71 (a) b) D 1 70 70 0 -1 4194368 812 0 3 0 250 50 9 9 20 0 12{}", " 0".repeat(32)),
+    )
+    .unwrap();
+    let state = ThreadState::read(file.path());
     assert_eq!(state, Some(ThreadState { activity: Activity::Disk, cpu_time: Duration::from_secs(3) }));
     assert_eq!(ThreadState::read(&ThreadState::own_file().unwrap()).unwrap().activity, Activity::Runnable);
 }

@@ -1,6 +1,7 @@
 //! Text that a person reads. This module uses no other, so every module may use it.
 
 pub(crate) mod comment;
+pub(crate) mod go;
 pub(crate) mod setting;
 pub(crate) mod user_input;
 
@@ -37,10 +38,12 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 /// Makes one word for a shell.
 pub(crate) fn quoted(word: impl AsRef<Path>) -> String {
     let word = word.as_ref().to_string_lossy();
-    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/.,:=_-".contains(c)) {
-        return word.into_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    shlex::Quoter::new().allow_nul(true).quote(&word).expect("only a zero byte can be refused").into_owned()
+}
+
+/// Decodes a file that a person has saved: UTF-8, or UTF-16 with a byte order mark. Other bytes become U+FFFD.
+pub(crate) fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(bytes).0
 }
 
 /// What is shown instead of a password.

@@ -9,11 +9,17 @@ use std::time::Duration;
 /// Reads `1.5h` as Go does, and also `10min`, `1d12h` or `2 weeks`. A negative duration counts as zero.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let text = text.trim();
-    match go_duration(text) {
-        Some(duration) => Ok(duration),
-        None if text.parse::<f64>().is_ok() => Err("it needs a unit, as in 10s or 10min"),
-        None if text.contains('M') => Err("M could mean minutes or months; write min, or a number of days"),
-        None => humantime::parse_duration(text).map_err(|_| "it must be a time such as 30s, 10min or 1d12h"),
+    // Only etcd's flags need signs, `.5s` and the Greek mu. Of these, `-1d` is no valid value.
+    let is_go_unit = |c: char| !c.is_alphabetic() || "nuµμmsh".contains(c);
+    let negative = text.strip_prefix('-').filter(|rest| rest.chars().all(is_go_unit));
+    let length = negative.or_else(|| text.strip_prefix('+')).unwrap_or(text).replace('μ', "µ");
+    let length = if length.starts_with('.') { format!("0{length}") } else { length };
+    match humantime::parse_duration(&length) {
+        _ if length == "0" => Ok(Duration::ZERO),
+        _ if text.parse::<f64>().is_ok() => Err("it needs a unit, as in 10s or 10min"),
+        _ if text.contains('M') => Err("M could mean minutes or months; write min, or a number of days"),
+        Ok(_) if negative.is_some() => Ok(Duration::ZERO),
+        parsed => parsed.map_err(|_| "it must be a time such as 30s, 10min or 1d12h"),
     }
 }
 
@@ -22,39 +28,6 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
 pub(crate) fn ttl_seconds(text: &str) -> Option<i64> {
     let ttl = duration(text).ok().filter(|ttl| ttl.subsec_nanos() == 0 && !ttl.is_zero())?;
     ttl.as_secs().try_into().ok()
-}
-
-/// The syntax of etcd's flags, of which `humantime` lacks signs and `.5s`. Only `0` needs no unit.
-fn go_duration(text: &str) -> Option<Duration> {
-    let (negative, mut rest) = match text.strip_prefix(['-', '+']) {
-        Some(rest) => (text.starts_with('-'), rest),
-        None => (false, text),
-    };
-    if rest == "0" {
-        return Some(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut nanos = 0.0;
-    while !rest.is_empty() {
-        let unit_at = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(unit_at);
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, next) = after.split_at(end);
-        let scale = match unit {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return None,
-        };
-        nanos += number.parse::<f64>().ok()? * scale;
-        rest = next;
-    }
-    if negative { Some(Duration::ZERO) } else { Duration::try_from_secs_f64(nanos / 1e9).ok() }
 }
 
 /// Reads `2030-05-01T14:30:00Z` or `2030-05-01 14:30 UTC`. Returns milliseconds since 1970.
@@ -241,6 +214,8 @@ mod tests {
             ("0", 0),
             ("-1s", 0),
             (".5s", 500),
+            ("+1.5h", 5_400_000),
+            ("1000μs1000µs1000us", 3),
             ("10min", 600_000),
             ("1d12h", 129_600_000),
             ("1w", 604_800_000),

@@ -222,7 +222,7 @@ fn verify_namesake(certificate: &X509, authority: &X509, side: &Side) -> Result<
     let verify = || {
         let mut roots = RootCertStore::empty();
         roots.add(authority.to_der().ok()?.into()).ok()?;
-        let (roots, provider) = (Arc::new(roots), Arc::new(rustls::crypto::ring::default_provider()));
+        let (roots, provider) = (Arc::new(roots), Arc::new(super::provider()));
         let (der, now) = (certificate.to_der().ok()?.into(), UnixTime::now());
         match side {
             Side::Client => {

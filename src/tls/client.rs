@@ -85,7 +85,7 @@ fn build(paths: &TlsFiles, adds_system: bool, builder: ClientBuilder) -> Result<
 /// The configuration for a client without TLS, which reqwest requires anyway. It trusts no authority,
 /// so it needs neither the certificates of the system nor a provider for the whole process.
 pub(crate) fn unused_config() -> ClientConfig {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ClientConfig::builder_with_provider(Arc::new(super::provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .with_root_certificates(rustls::RootCertStore::empty())

@@ -1,6 +1,6 @@
 //! Settings of TLS.
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
 use std::path::PathBuf;
@@ -128,7 +128,7 @@ impl TlsProtocol {
     /// # Errors
     /// A name is unknown, or the suite is not supported.
     pub fn parse_cipher_suites(names: &str) -> Result<Vec<CipherSuite>, String> {
-        let supported = ring::default_provider().cipher_suites;
+        let supported = super::provider().cipher_suites;
         let suite = |name: &str| {
             let found =
                 supported.iter().map(SupportedCipherSuite::suite).find(|suite| is_named(*suite, name));
@@ -151,7 +151,7 @@ impl TlsProtocol {
     }
 
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = ring::default_provider();
+        let mut provider = super::provider();
         let listed = |suite: &SupportedCipherSuite| self.cipher_suites.contains(&suite.suite());
         let all = provider.cipher_suites.clone();
         provider.cipher_suites.retain(|suite| {

@@ -55,9 +55,9 @@ pub(crate) fn explain_secret(error: &(dyn Error + 'static)) -> Option<&'static s
     })
 }
 
-/// Whether a message contains a text of [`explain`]. Another attempt would fail in the same way.
-pub(crate) fn is_explained(message: &str) -> bool {
-    message.contains(": x509: ") || message.contains(": tls: ")
+/// Whether a certificate is not yet valid. A machine that boots may not have set its clock.
+pub(crate) fn is_early(error: &(dyn Error + 'static)) -> bool {
+    find_error(error) == Some(&rustls::Error::InvalidCertificate(CertificateError::NotValidYet))
 }
 
 pub(super) fn certificate_text(problem: &CertificateError) -> String {

@@ -50,8 +50,17 @@ pub use error::TlsError;
 pub use expiry::Expiry;
 #[cfg(feature = "server")]
 pub(crate) use explain::is_about_secret;
-pub(crate) use explain::{explain, explain_secret, is_explained};
+pub(crate) use explain::{explain, explain_secret, is_early};
 pub use port::{Listener, TlsPort};
 pub(crate) use secret::ClusterSecret;
 pub(crate) use self_signed::self_signed;
 pub use stream::{HANDSHAKE_BYTE, SecureStream, Socket, Tunnel, reregister};
+
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "rustls' provider with post-quantum algorithms would add a second large C library to each build"
+)]
+pub fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -15,7 +15,8 @@ pub(super) fn certificates(content: &[u8]) -> Result<Vec<X509>, String> {
     let blocks: Vec<Vec<u8>> =
         blocks(content, |label| label == "CERTIFICATE").into_iter().flatten().collect();
     if blocks.is_empty() {
-        let none = "it contains no certificate in the PEM format: use a file with \"BEGIN CERTIFICATE\"";
+        let none =
+            "it contains no certificate in the PEM format: use a file in UTF-8 with \"BEGIN CERTIFICATE\"";
         return Err(if has_damaged_block(content) { DAMAGED_BLOCK } else { none }.to_owned());
     }
     let parse = |(der, number): (&Vec<u8>, usize)| {
@@ -32,10 +33,10 @@ pub(super) fn has_damaged_block(content: &[u8]) -> bool {
 /// Returns the first private key. As in Go, its content decides about its format, and not its label.
 pub(super) fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let blocks = blocks(content, |label| label.ends_with("PRIVATE KEY"));
-    let reason = if ascii(content).contains("ENCRYPTED") {
+    let reason = if text(content).contains("ENCRYPTED") {
         "the private key is encrypted: remove its password with `openssl pkey`"
     } else if blocks.is_empty() {
-        "it contains no private key in the PEM format: use a file with \"BEGIN PRIVATE KEY\""
+        "it contains no private key in the PEM format: use a file in UTF-8 with \"BEGIN PRIVATE KEY\""
     } else {
         "the private key is damaged or not supported: copy the file again, or convert it with `openssl pkey`"
     };
@@ -52,10 +53,10 @@ pub(super) fn revocation_lists(content: &[u8]) -> Result<Vec<X509Crl>, String> {
     if !blocks.is_empty() {
         return blocks.iter().map(|der| X509Crl::from_der(der).map_err(|_| DAMAGED.to_owned())).collect();
     }
-    let decoded = STANDARD.decode(ascii(content).split_whitespace().collect::<String>());
+    let decoded = STANDARD.decode(text(content).split_whitespace().collect::<String>());
     let der = decoded.as_deref().unwrap_or(content);
     let list = X509Crl::from_der(der).map_err(
-        |_| "it contains no revocation list: use a file with \"BEGIN X509 CRL\", or one in the DER format",
+        |_| "it contains no revocation list: use a file in UTF-8 with \"BEGIN X509 CRL\", or one in the DER format",
     )?;
     // OpenSSL ignores what follows the first list.
     if list.to_der().map_err(|_| DAMAGED)?.len() < der.trim_ascii_end().len() {
@@ -68,7 +69,8 @@ pub(super) fn revocation_lists(content: &[u8]) -> Result<Vec<X509Crl>, String> {
 
 /// Decodes the blocks with a wanted label. A damaged one is `None`.
 ///
-/// The parser of rustls fails for headers, and cannot continue after a damaged block.
+/// Files that work with etcd may have headers, blank lines and damaged blocks. The parsers of the crates `pem` and
+/// `rustls` refuse some of these.
 fn blocks(content: &[u8], is_wanted: fn(&str) -> bool) -> Vec<Option<Vec<u8>>> {
     let decode = |label: &str, rest: &str| {
         let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
@@ -80,14 +82,19 @@ fn blocks(content: &[u8], is_wanted: fn(&str) -> bool) -> Vec<Option<Vec<u8>>> {
         Some((label, rest)) => is_wanted(label).then(|| decode(label, rest)),
         None => Some(None),
     };
-    format!("\n{}", ascii(content)).split("\n-----BEGIN ").skip(1).filter_map(block).collect()
+    let text = text(content);
+    let mut blocks: Vec<_> = format!("\n{text}").split("\n-----BEGIN ").skip(1).filter_map(block).collect();
+    // PowerShell's `>>` appends UTF-16 to any file. The blocks in that part must not be missed silently.
+    if !blocks.is_empty() && text.contains('\0') {
+        blocks.push(None);
+    }
+    blocks
 }
 
-/// Removes what editors add to PEM, which is ASCII: byte order marks, also in the middle of joined
-/// files, the zero bytes of UTF-16, and spaces around lines. Separates blocks that share a line.
-fn ascii(content: &[u8]) -> String {
-    let text: String =
-        content.iter().copied().filter(|byte| (1..0x80).contains(byte)).map(char::from).collect();
-    let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
-    text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect()
+/// Removes the spaces around lines, and the byte order marks in the middle of joined files. Separates blocks that
+/// share a line.
+fn text(content: &[u8]) -> String {
+    let text =
+        crate::text::decode(content).replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
+    text.trim_end_matches('\0').split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect()
 }

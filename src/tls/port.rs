@@ -217,7 +217,7 @@ impl TlsPort {
             Some(rustls::Error::InvalidCertificate(_)) => trusted_ca.as_ref(),
             _ => None,
         };
-        let file = file.map(|path| format!(" (checked with {})", path.display())).unwrap_or_default();
+        let file = file.map_or_default(|path| format!(" (checked with {})", path.display()));
         io::Error::new(error.kind(), text + &file)
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the log repeats a warning about a file that expires soon.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 impl TlsPort {
     /// Makes [`Self::follow_files`] read the files at once.

@@ -61,5 +61,5 @@ fn signer(list: &X509Crl, authorities: &[X509]) -> Option<PKey<Public>> {
 }
 
 fn bytes(serial: &Asn1IntegerRef) -> Vec<u8> {
-    serial.to_bn().map(|number| number.to_vec()).unwrap_or_default()
+    serial.to_bn().map_or_default(|number| number.to_vec())
 }

@@ -93,7 +93,7 @@ impl<'a> ClusterSecret<'a> {
     pub(crate) fn fingerprints(secret: Option<&Self>) -> String {
         let fingerprint = |line: &&str| match derive(line, FINGERPRINT_INFO) {
             _ if *line == NO_SECRET => NO_SECRET.to_owned(),
-            [a, b, c, ..] => format!("{a:02x}{b:02x}{c:02x}"),
+            [a, b, c, ..] => hex::encode([a, b, c]),
         };
         secret
             .map_or(&[NO_SECRET][..], |secret| &secret.lines)

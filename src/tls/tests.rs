@@ -93,6 +93,8 @@ fn a_damaged_block_is_skipped_unless_it_is_a_revocation_list() {
         (good.repeat(2), 2, false),
         (good.replacen('\n', "\nComment: old\n\n", 1), 1, false),
         (format!("{commented}{good}"), 1, false),
+        (format!("\u{feff}{good}\u{feff}{}", good.replace('\n', "\r\n")), 2, false),
+        (format!("{good}{}", good.chars().flat_map(|c| [c, '\0']).collect::<String>()), 1, true),
         (format!("{good}{}", &good[..100]), 1, true),
         (format!("{}\n{good}", &good[..100]), 1, true),
         (format!("{}\n{good}", &good[..15]), 1, true),

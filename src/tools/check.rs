@@ -69,7 +69,7 @@ pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), Back
     let (records, _) = open_saved(path, true)?;
     if !as_json {
         let contents = summarize(path, records)?;
-        let v3 = contents.describe_v3().map(|line| format!("\n{line}")).unwrap_or_default();
+        let v3 = contents.describe_v3().map_or_default(|line| format!("\n{line}"));
         let Contents { head: Head { cluster_id, store_index, membership, .. }, nodes, .. } = contents;
         let source = match membership {
             Some(Membership { members, .. }) => {

@@ -5,6 +5,7 @@ use crate::net::backoff::Backoff;
 use crate::net::body;
 use crate::tools::connection::ConnectionArgs;
 use crate::v2_client::Client;
+use crate::v2_client::FailureKind;
 use bytes::Bytes;
 use reqwest::{Method, Response, StatusCode};
 use std::time::{Duration, Instant};
@@ -27,13 +28,11 @@ pub(crate) struct Unserved {
     /// `None` if it did not respond.
     pub(super) status: Option<StatusCode>,
     reason: String,
+    /// Whether a certificate or a TLS setting is wrong.
+    pub(super) is_tls_mistake: bool,
 }
 
 impl Unserved {
-    pub(super) fn is_tls_mistake(&self) -> bool {
-        self.status.is_none() && crate::tls::is_explained(&self.to_string())
-    }
-
     /// Whether every member would respond the same, also later.
     pub(super) fn is_final(&self) -> bool {
         // During an upgrade, only some members have the route.
@@ -88,7 +87,7 @@ impl Remote {
     }
 
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
-        Unserved { endpoint: self.endpoint.clone(), status, reason }
+        Unserved { endpoint: self.endpoint.clone(), status, reason, is_tls_mistake: false }
     }
 
     /// Sends a request to the present member, and waits at most `wait` for the head of a success.
@@ -105,7 +104,10 @@ impl Remote {
             .await
             .map_err(|_| self.unserved(None, "no answer".into()))?
             .map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?
-            .map_err(|reason| self.unserved(None, reason))?;
+            .map_err(|failure| Unserved {
+                is_tls_mistake: matches!(failure.kind, FailureKind::Tls { .. }),
+                ..self.unserved(None, failure.text)
+            })?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -145,7 +147,7 @@ impl Remote {
             let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
             // The other members get one chance, because only this one may have a wrong certificate.
             match served {
-                Err(error) if error.is_tls_mistake() && attempts >= self.members() => return Err(error),
+                Err(error) if error.is_tls_mistake && attempts >= self.members() => return Err(error),
                 Err(error) if !(error.is_final() || (is_late && attempts >= self.members())) => {}
                 served => return served,
             }

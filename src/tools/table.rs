@@ -1,4 +1,6 @@
-//! Tables for people.
+//! Tables for people, and for the scripts that parse those of etcd's tool.
+//!
+//! `comfy-table` centres a heading one column further right than that tool does.
 
 use std::fmt::Write as _;
 

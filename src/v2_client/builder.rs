@@ -130,12 +130,6 @@ impl ClientBuilder {
         self
     }
 
-    /// Replaces `/v2/keys` in the URLs of keys.
-    pub(crate) fn keys_prefix(mut self, prefix: &str) -> Self {
-        self.settings.keys_prefix = Some(prefix.trim_end_matches('/').to_owned());
-        self
-    }
-
     /// Passes warnings to this function, and not to `tracing`.
     #[cfg(feature = "server")]
     pub(crate) fn warn(mut self, warn: fn(&str)) -> Self {

@@ -1,12 +1,14 @@
 //! Percent-encodes keys and parameters exactly as etcd's own clients do.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use crate::text::go::clean_path;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// Characters that are percent-encoded in a query or a form. Spaces are then replaced by `+`.
 const FORM: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
-/// Characters that are percent-encoded in one segment of a path.
-const PATH_SEGMENT: &AsciiSet = &FORM
+/// Characters that are percent-encoded in a path.
+const PATH: &AsciiSet = &FORM
     .add(b' ')
+    .remove(b'/')
     .remove(b'$')
     .remove(b'&')
     .remove(b'+')
@@ -26,26 +28,7 @@ pub(crate) fn key_url_path(key: &str) -> String {
 /// Cleans the path (`//`, `.` and `..`), because the server would otherwise redirect the request.
 /// Keeps a slash at the end: the right to `/a/*` includes the directory `/a/`, but not `/a`.
 pub(super) fn key_path(key: &str) -> String {
-    let mut segments: Vec<&str> = Vec::new();
-    for segment in key.split('/') {
-        match segment {
-            "" | "." => {}
-            ".." => drop(segments.pop()),
-            other => segments.push(other),
-        }
-    }
-    if segments.is_empty() {
-        return "/".to_owned();
-    }
-    let mut path = String::new();
-    for segment in segments {
-        path.push('/');
-        path.extend(utf8_percent_encode(segment, PATH_SEGMENT));
-    }
-    if key.ends_with('/') {
-        path.push('/');
-    }
-    path
+    percent_encode(&clean_path(key.as_bytes()), PATH).to_string()
 }
 
 /// Encodes name-value pairs as a query or a form, in the given order.

@@ -4,8 +4,10 @@
 //! *given*, and expects the same bootstrap at each address that it has *learned* from the members. If a given address
 //! shows a new bootstrap, the client forgets the learned ones. See [`crate::net::bootstrap`].
 
+use super::error::{EndpointError, FailureKind};
 use super::failover::Failover;
-use crate::net::bootstrap::{Bootstrap, Expected};
+use crate::history::{HistoryId, Relation};
+use crate::net::bootstrap::{self, Expected};
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 use std::collections::HashSet;
@@ -20,7 +22,7 @@ pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Follows a learned URL in the error if it leads to another bootstrap.
-pub(crate) const OTHER_CLUSTER: &str = "leads to another cluster than the one that has announced it, and is not used. If \
+const OTHER_CLUSTER: &str = "leads to another cluster than the one that has announced it, and is not used. If \
     the cluster was restored or bootstrapped again, restart this client with one of its addresses as the endpoint";
 
 /// The client URLs. The v2 and v3 clients of a program share them, so each uses what the other has learned.
@@ -39,8 +41,8 @@ struct Known {
     given: Vec<Url>,
     /// The given address that a list of members has replaced in `urls`.
     replaced: Option<Url>,
-    /// The [`Bootstrap::id`] of the cluster, once a member has shown it.
-    bootstrap: Option<u64>,
+    /// The [`HistoryId::bootstrap`] of the cluster, once a member has shown it.
+    history_id: Option<HistoryId>,
     warned: Option<Instant>,
 }
 
@@ -48,7 +50,7 @@ impl Endpoints {
     /// `warn` gets a text if a learned address leads to another cluster.
     pub(crate) fn new(given: Vec<Url>, warn: fn(&str)) -> Arc<Self> {
         let known =
-            Known { urls: given.clone().into(), given, replaced: None, bootstrap: None, warned: None };
+            Known { urls: given.clone().into(), given, replaced: None, history_id: None, warned: None };
         Arc::new(Self { known: Mutex::new(known), failover: Failover::default(), warn })
     }
 
@@ -71,39 +73,51 @@ impl Endpoints {
         self.known().given.contains(url)
     }
 
-    /// The [`Bootstrap::id`] of the cluster in use, if it has shown one.
-    pub(crate) fn bootstrap(&self) -> Option<u64> {
-        self.known().bootstrap
+    /// The history of the cluster in use, if it has shown one.
+    pub(crate) fn history_id(&self) -> Option<HistoryId> {
+        self.known().history_id
     }
 
     /// Which bootstrap may serve a request at this address.
     pub(crate) fn expected_at(&self, url: &Url) -> Expected {
         let known = self.known();
-        Expected(known.bootstrap.filter(|_| !known.given.contains(url)))
+        Expected(known.history_id.filter(|_| !known.given.contains(url)).map(|id| id.bootstrap))
     }
 
     /// Takes the bootstrap from the headers of a response.
     ///
     /// # Errors
     /// The member has not executed the request, because it lacks the `expected` bootstrap.
-    pub(crate) fn observe(&self, url: &Url, expected: Expected, headers: &HeaderMap) -> Result<(), String> {
-        let shown = Bootstrap::shown_in(headers);
+    pub(crate) fn observe(
+        &self,
+        url: &Url,
+        expected: Expected,
+        headers: &HeaderMap,
+    ) -> Result<(), EndpointError> {
+        let shown = bootstrap::shown_in(headers);
         if expected.is_refused(headers) {
-            return Err(self.on_refusal(url, shown));
+            let kind = if shown.is_some() { FailureKind::OtherCluster } else { FailureKind::Connect };
+            return Err(EndpointError {
+                endpoint: url.to_string(),
+                kind,
+                text: self.on_refusal(url, shown),
+                cause: None,
+            });
         }
-        let (Some(Bootstrap { id, .. }), mut known) = (shown, self.known()) else { return Ok(()) };
-        if *known.bootstrap.get_or_insert(id) != id && known.given.contains(url) {
+        let mut known = self.known();
+        known.history_id = known.history_id.or(shown);
+        if Relation::between(known.history_id, shown) == Relation::Other && known.given.contains(url) {
             let is_kept = |other: &&Url| known.given.contains(other);
             let mut urls: Vec<Url> = known.urls.iter().filter(is_kept).cloned().collect();
             urls.extend((!urls.contains(url)).then(|| url.clone()));
             self.replace(&mut known, urls.into());
-            known.bootstrap = Some(id);
+            known.history_id = shown;
         }
         Ok(())
     }
 
     /// Returns the reason of a refusal.
-    fn on_refusal(&self, url: &Url, shown: Option<Bootstrap>) -> String {
+    fn on_refusal(&self, url: &Url, shown: Option<HistoryId>) -> String {
         let (name, mut known) = (url.origin().ascii_serialization(), self.known());
         if let Some(given) = known.replaced.take().filter(|given| !known.urls.contains(given)) {
             let urls = known.urls.iter().cloned().chain([given]).collect();
@@ -204,9 +218,9 @@ mod tests {
     }
 
     /// Sends a request to a member with this bootstrap.
-    fn ask(endpoints: &Endpoints, url: &Url, id: u64) -> Result<(), String> {
+    fn ask(endpoints: &Endpoints, url: &Url, id: u64) -> Result<(), EndpointError> {
         let mut headers = HeaderMap::new();
-        Bootstrap::show(Some(Bootstrap { id, latest: id }), &mut headers);
+        bootstrap::show(Some(HistoryId { bootstrap: id, latest: id }), &mut headers);
         endpoints.observe(url, endpoints.expected_at(url), &headers)
     }
 
@@ -217,11 +231,11 @@ mod tests {
         ask(&endpoints, &given, 1).unwrap();
         endpoints.learn(vec![given.clone()], given.clone(), vec![learned.clone()]);
         ask(&endpoints, &learned, 1).unwrap();
-        assert!(ask(&endpoints, &learned, 2).unwrap_err().contains(OTHER_CLUSTER));
-        assert_eq!((endpoints.bootstrap(), endpoints.urls().len()), (Some(1), 2));
+        assert_eq!(ask(&endpoints, &learned, 2).unwrap_err().kind, FailureKind::OtherCluster);
+        assert_eq!((endpoints.history_id(), endpoints.urls().len()), (HistoryId::of([1]), 2));
 
         ask(&endpoints, &given, 2).unwrap();
-        assert_eq!((endpoints.bootstrap(), endpoints.urls().to_vec()), (Some(2), vec![given]));
+        assert_eq!((endpoints.history_id(), endpoints.urls().to_vec()), (HistoryId::of([2]), vec![given]));
     }
 
     #[test]

@@ -34,7 +34,12 @@ pub enum FailureKind {
     Connect,
     /// The client or the endpoint did not accept the certificate of the other side, so the request was not
     /// executed.
-    Tls,
+    Tls {
+        /// Whether the certificate is only not yet valid.
+        is_early: bool,
+    },
+    /// The endpoint belongs to another cluster than the one that has announced it, and has not executed the request.
+    OtherCluster,
     /// The connection broke before the response was complete. The request may have been executed.
     Broken,
     /// The endpoint did not respond within the timeout for one request. The request may have been
@@ -83,7 +88,7 @@ impl EndpointError {
             status == StatusCode::BAD_REQUEST && body.windows(TEXT.len()).any(|text| text == TEXT);
         is_refusal.then(|| Self {
             endpoint: endpoint.to_owned(),
-            kind: FailureKind::Tls,
+            kind: FailureKind::Tls { is_early: false },
             text: format!("{endpoint} requires TLS: use a URL that begins with https://"),
             cause: None,
         })
@@ -127,7 +132,8 @@ impl EndpointError {
             io = root.downcast_ref::<std::io::Error>().or(io);
         }
         if let Some(text) = crate::tls::explain(error) {
-            return Self { endpoint: endpoint.to_owned(), kind: FailureKind::Tls, text, cause: None };
+            let kind = FailureKind::Tls { is_early: crate::tls::is_early(error) };
+            return Self { endpoint: endpoint.to_owned(), kind, text, cause: None };
         }
         let host = url.host_str().unwrap_or("");
         let port = url.port_or_known_default().unwrap_or(0);
@@ -152,14 +158,14 @@ impl EndpointError {
     pub(super) fn was_not_executed(&self) -> bool {
         /// A member returns these errors only for a write that it has not passed on.
         const REFUSALS: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
-        matches!(self.kind, FailureKind::Connect | FailureKind::Tls)
+        matches!(self.kind, FailureKind::Connect | FailureKind::Tls { .. } | FailureKind::OtherCluster)
             || self.cause.as_deref().is_some_and(|cause| REFUSALS.contains(&cause))
     }
 
     /// Whether the connection failed or broke. `false` for timeouts and error statuses.
     #[must_use]
     pub fn is_connection(&self) -> bool {
-        matches!(self.kind, FailureKind::Connect | FailureKind::Broken)
+        matches!(self.kind, FailureKind::Connect | FailureKind::Broken | FailureKind::OtherCluster)
     }
 }
 
@@ -220,6 +226,13 @@ pub enum Error {
 }
 
 impl Error {
+    /// The number of endpoints that have failed in this way.
+    #[cfg(feature = "server")]
+    pub(crate) fn count_failures(&self, kind: FailureKind) -> usize {
+        let Self::Cluster(failures) = self else { return 0 };
+        failures.iter().filter(|failure| failure.kind == kind).count()
+    }
+
     /// The code of an [`ApiError`].
     #[must_use]
     pub fn api_code(&self) -> Option<u16> {
@@ -244,7 +257,7 @@ impl Error {
 
 /// Formats the failures as `; error #0: A\n; error #1: B\n`. etcd's tools use this format, and
 /// scripts match on it.
-pub(crate) fn list_failures(failures: &[impl fmt::Display]) -> String {
+fn list_failures(failures: &[impl fmt::Display]) -> String {
     failures
         .iter()
         .enumerate()
@@ -260,5 +273,5 @@ pub(crate) fn go_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();
-    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
+    letters.next().map_or_default(|first| first.to_lowercase().chain(letters).collect())
 }

@@ -22,8 +22,7 @@ impl Client {
         pairs.extend(options.quorum.map(|quorum| ("quorum", quorum.to_string())));
         pairs.push(("recursive", options.recursive.to_string()));
         pairs.push(("sorted", options.sorted.to_string()));
-        let request =
-            Request { query: encode::form(pairs), ..Request::get(self.transport.key_url_path(key)) };
+        let request = Request { query: encode::form(pairs), ..Request::get(encode::key_url_path(key)) };
         self.transport.execute(&request).await?.decode_keys()
     }
 
@@ -55,7 +54,7 @@ impl Client {
         let is_renewal = options.refresh && index_condition(options.prev_index).is_some();
         let request = Request {
             method: Method::PUT,
-            path: self.transport.key_url_path(key),
+            path: encode::key_url_path(key),
             query: encode::form(pairs),
             body: Some((FORM, encode::form(form))),
             long_poll: false,
@@ -100,7 +99,7 @@ impl Client {
         let request = Request {
             method: Method::POST,
             body: Some((FORM, form)),
-            ..Request::get(self.transport.key_url_path(dir))
+            ..Request::get(encode::key_url_path(dir))
         };
         self.transport.execute(&request).await?.decode_keys()
     }
@@ -148,7 +147,7 @@ impl Client {
         let request = Request {
             method: Method::DELETE,
             query: encode::form(pairs),
-            ..Request::get(self.transport.key_url_path(key))
+            ..Request::get(encode::key_url_path(key))
         };
         self.transport.execute(&request).await?.decode_keys()
     }

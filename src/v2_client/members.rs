@@ -194,14 +194,17 @@ impl Client {
         endpoint: &str,
         (path, query): (&str, &str),
         body: Bytes,
-    ) -> Result<Result<reqwest::Response, String>, Error> {
+    ) -> Result<Result<reqwest::Response, super::EndpointError>, Error> {
         let (request, url) = (self.raw_request(method, endpoint, path, query)?, parse_endpoint(endpoint)?);
         let (request, expected) = self.transport.expect_bootstrap(request.body(body), &url);
         Ok(match request.send().await {
             Ok(response) => {
                 self.transport.endpoints.observe(&url, expected, response.headers()).map(|()| response)
             }
-            Err(error) => Err(crate::tls::explain(&error).unwrap_or_else(|| crate::text::root_cause(&error))),
+            Err(error) => {
+                let text = crate::tls::explain(&error).unwrap_or_else(|| crate::text::root_cause(&error));
+                Err(super::EndpointError { text, ..super::EndpointError::connection(endpoint, &url, &error) })
+            }
         })
     }
 

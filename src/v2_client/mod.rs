@@ -46,10 +46,8 @@ pub(crate) use encode::{form, key_url_path};
 #[cfg(feature = "v3")]
 pub(crate) use endpoints::Endpoints;
 pub(crate) use endpoints::FOLLOW_INTERVAL;
-#[cfg(feature = "server")]
-pub(crate) use endpoints::OTHER_CLUSTER;
+pub(crate) use error::go_text;
 pub use error::{ApiError, EndpointError, Error, FailureKind};
-pub(crate) use error::{go_text, list_failures};
 pub(crate) use failover::Failover;
 pub use http::TracedRequest;
 pub(crate) use http_client::{CONNECT_TIMEOUT, http_builder};

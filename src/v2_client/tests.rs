@@ -494,7 +494,7 @@ async fn the_error_names_the_right_scheme() {
         let client = builder().ca_pem(ca.clone()).build([url]).unwrap();
         let error = client.get("a", &get()).await.unwrap_err();
         let Error::Cluster(failures) = error else { panic!("{error:?}") };
-        assert_eq!(failures[0].kind, FailureKind::Tls);
+        assert_eq!(failures[0].kind, FailureKind::Tls { is_early: false });
         assert!(failures[0].text.ends_with(expected), "{}", failures[0].text);
     }
 }

@@ -50,7 +50,6 @@ pub(super) struct Settings {
     /// The given URLs that contain a user. All other places have them without it, so that no message shows a password.
     pub(super) logins: Vec<Url>,
     pub(super) trace: Option<Trace>,
-    pub(super) keys_prefix: Option<String>,
     /// The member that must answer each request.
     pub(super) addressee: Option<Addressee>,
     pub(super) warn: fn(&str),
@@ -65,7 +64,6 @@ impl Default for Settings {
             credentials: None,
             logins: Vec::new(),
             trace: None,
-            keys_prefix: None,
             addressee: None,
             warn: log_warning,
         }
@@ -114,14 +112,6 @@ impl Transport {
     pub(super) fn listed_url(&self, endpoint: &str) -> Result<Url, Error> {
         let url = parse_endpoint(endpoint)?;
         Ok(if self.settings.logins.contains(&url) { with_login(&url, None) } else { url })
-    }
-
-    /// Returns the path of a key's URL.
-    pub(super) fn key_url_path(&self, key: &str) -> String {
-        match &self.settings.keys_prefix {
-            Some(prefix) => format!("{prefix}{}", encode::key_path(key)),
-            None => encode::key_url_path(key),
-        }
     }
 
     /// Sends the request to one endpoint after the other, within the total timeout.
@@ -202,7 +192,8 @@ impl Transport {
         if self.last_write().as_ref().is_some_and(is_recent) {
             return Ok(None);
         }
-        let read = Request { query: "quorum=true".to_owned(), ..Request::get(self.key_url_path(CHECK_KEY)) };
+        let read =
+            Request { query: "quorum=true".to_owned(), ..Request::get(encode::key_url_path(CHECK_KEY)) };
         Ok(match Box::pin(self.send(endpoint, &request_url(endpoint, &read), &read, true)).await? {
             Ok(response) => EndpointError::from_status(&response.endpoint, response.status, &response.body),
             Err(failure) => Some(failure),
@@ -360,9 +351,8 @@ impl Transport {
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
         };
         let (status, headers) = (response.status(), response.headers().clone());
-        if let Err(text) = self.endpoints.observe(base, expected, &headers) {
-            let kind = FailureKind::Connect;
-            return Ok(Err(EndpointError { endpoint: endpoint.to_owned(), kind, text, cause: None }));
+        if let Err(refusal) = self.endpoints.observe(base, expected, &headers) {
+            return Ok(Err(EndpointError { endpoint: endpoint.to_owned(), ..refusal }));
         }
         let body = read_body(&mut response, request.body_timeout.filter(|_| status.is_success())).await;
         let unfinished = matches!(body, Ok(None)).then(|| Box::new(response));

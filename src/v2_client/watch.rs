@@ -15,7 +15,7 @@ use super::error::{ApiError, Error};
 use super::http::{HttpResponse, Request};
 use super::transport::{PROBE_INTERVAL, parse_endpoint, read_body};
 use super::types::{GetOptions, Response, WatchOptions};
-use crate::net::bootstrap::Anchor;
+use crate::history::Anchor;
 use crate::net::watch_position::{bootstrapped_again, gone_back, implied_by_start};
 use futures_util::Stream;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Client {
 
     /// Returns a watcher that begins with the event at `wait_index`; 0 means the next event.
     pub(crate) fn watcher_from(&self, key: &str, recursive: bool, wait_index: u64) -> Watcher {
-        let (key, anchor) = (key.to_owned(), Anchor::new(self.transport.endpoints.bootstrap()));
+        let (key, anchor) = (key.to_owned(), Anchor::new(self.transport.endpoints.history_id()));
         Watcher {
             client: self.clone(),
             key,
@@ -152,7 +152,7 @@ impl Watcher {
 
     /// Fails if a response with this `index` is of another bootstrap than the position of this watch.
     fn check_bootstrap(&mut self, index: u64) -> Result<(), Error> {
-        let current = self.client.transport.endpoints.bootstrap();
+        let current = self.client.transport.endpoints.history_id();
         if self.wait_index == 0 {
             self.anchor = Anchor::new(current);
         }
@@ -211,7 +211,7 @@ impl Watcher {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let request = self.request_within(PROBE_WAIT);
             match tokio::time::timeout(PROBE_INTERVAL, transport.send_to(&url, &request)).await {
-                Ok(Ok(Ok(_))) if self.anchor.has_moved(transport.endpoints.bootstrap()) => return,
+                Ok(Ok(Ok(_))) if self.anchor.has_moved(transport.endpoints.history_id()) => return,
                 // Events and errors are left to the long poll. The history of an etcd also has hidden keys.
                 Ok(Ok(Ok(response))) => _ = self.take_timeout(&response),
                 _ if transport.endpoints.urls().len() > 1 => return,
@@ -270,7 +270,7 @@ impl Watcher {
             ("wait", true.to_string()),
             ("waitIndex", self.wait_index.to_string()),
         ]);
-        Request { query, long_poll: true, ..Request::get(self.client.transport.key_url_path(&self.key)) }
+        Request { query, long_poll: true, ..Request::get(encode::key_url_path(&self.key)) }
     }
 }
 

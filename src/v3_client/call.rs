@@ -1,6 +1,6 @@
 //! One call of a method.
 
-use crate::net::bootstrap::Bootstrap;
+use crate::history::HistoryId;
 use crate::net::target_member::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
@@ -42,12 +42,7 @@ pub(crate) struct Connection {
     pub(super) number: u64,
     pub(super) endpoint: reqwest::Url,
     /// What the member had shown at that time.
-    pub(crate) bootstrap: Option<Bootstrap>,
-}
-
-impl Connection {
-    /// Why a call is not sent if its connection is no longer in use.
-    pub(crate) const ENDED: &str = "the connection has ended";
+    pub(crate) history_id: Option<HistoryId>,
 }
 
 #[derive(Clone)]
@@ -60,7 +55,7 @@ pub(crate) struct Call {
     pub(crate) progress: Option<watch::Receiver<()>>,
     /// The member that must answer, if that matters.
     pub(crate) addressee: Option<Addressee>,
-    /// If this is set, the call is sent on no other connection, and fails with [`Connection::ENDED`] instead.
+    /// If this is set, the call is sent on no other connection, and fails with `Cause::ConnectionEnded` instead.
     pub(crate) connection: Option<Connection>,
 }
 

@@ -4,7 +4,7 @@
 //! again.
 
 use super::call::{Call, Connection, Kind, Responses, decode};
-use super::link::{Failure, Link, Unreachable};
+use super::link::{Cause, Failure, Link, Unreachable};
 use super::members::Members;
 use super::session::Session;
 use super::settings::{Endpoint, RetryPolicy, Settings};
@@ -78,7 +78,7 @@ impl Client {
     #[cfg(feature = "server")]
     pub(crate) async fn connect(self: &Arc<Self>) -> Result<Connection, Failures> {
         let (_, link) = self.send(&Call::new("/etcdserverpb.Auth/Authenticate", Kind::Login, &())).await?;
-        Ok(Connection { number: link.number, endpoint: link.endpoint.clone(), bootstrap: link.bootstrap() })
+        Ok(Connection { number: link.number, endpoint: link.endpoint.clone(), history_id: link.history_id() })
     }
 
     /// Ends the use of a connection, and forgets its address. Returns `false` if the user has given that address.
@@ -145,7 +145,8 @@ impl Client {
         };
 
         if call.connection.as_ref().is_some_and(|meant| meant.number != link.number) {
-            let failure = Failure::NotSent(Unreachable(Connection::ENDED.to_owned()));
+            let text = "the connection has ended".to_owned();
+            let failure = Failure::NotSent(Unreachable { text, cause: Cause::ConnectionEnded });
             return Attempt::Failed { endpoint: link.endpoint.clone(), failure, may_repeat: false };
         }
 

@@ -3,7 +3,8 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
-use crate::net::bootstrap::{Bootstrap, Expected};
+use crate::history::HistoryId;
+use crate::net::bootstrap::{self, Expected};
 use crate::net::resolver;
 use crate::net::target_member;
 use crate::net::tcp;
@@ -56,13 +57,32 @@ pub(super) struct Link {
     sender: SendRequest<Body>,
     is_left: AtomicBool,
     /// What the member has shown first.
-    bootstrap: OnceLock<Bootstrap>,
+    history_id: OnceLock<HistoryId>,
 }
 
 /// Why a request has not reached a member.
 #[derive(Debug, thiserror::Error)]
-#[error("not available: {0}")]
-pub(crate) struct Unreachable(pub(crate) String);
+#[error("not available: {text}")]
+pub(crate) struct Unreachable {
+    pub(crate) text: String,
+    pub(crate) cause: Cause,
+}
+
+/// The causes on which a caller acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A certificate or a TLS setting is wrong, so another attempt would fail in the same way.
+    Tls,
+    /// The call was meant for a connection that is no longer in use.
+    ConnectionEnded,
+    Other,
+}
+
+impl Unreachable {
+    pub(super) fn new(text: String) -> Self {
+        Self { text, cause: Cause::Other }
+    }
+}
 
 /// Why a call has no response.
 pub(crate) enum Failure {
@@ -91,15 +111,15 @@ impl Link {
         let text = match handshake(socket).await {
             Ok(sender) => {
                 let (endpoint, endpoints) = (endpoint.clone(), Arc::clone(endpoints));
-                let (is_left, bootstrap) = (AtomicBool::new(false), OnceLock::new());
-                let link = Self { endpoint, number: 0, endpoints, sender, is_left, bootstrap };
+                let (is_left, history_id) = (AtomicBool::new(false), OnceLock::new());
+                let link = Self { endpoint, number: 0, endpoints, sender, is_left, history_id };
                 let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
                 match link.send(&check, None).await {
                     // The member has responded, but belongs to another cluster.
                     Err(Failure::NotSent(refusal)) if link.is_left.load(Ordering::Relaxed) => {
                         return Err(refusal);
                     }
-                    Err(Failure::NotSent(Unreachable(text))) => text,
+                    Err(Failure::NotSent(unreachable)) => unreachable.text,
                     Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
                         status.message().to_owned()
                     }
@@ -113,8 +133,8 @@ impl Link {
     }
 
     /// What the member has shown. `None` for an etcd.
-    pub(super) fn bootstrap(&self) -> Option<Bootstrap> {
-        self.bootstrap.get().copied()
+    pub(super) fn history_id(&self) -> Option<HistoryId> {
+        self.history_id.get().copied()
     }
 
     /// Whether the other side or the network has ended the connection.
@@ -133,12 +153,12 @@ impl Link {
 
     /// Takes the bootstrap from the head of a response. Leaves a member that has refused the call because of it.
     fn observe(&self, expected: Expected, headers: &hyper::HeaderMap) -> Result<(), Failure> {
-        if let Err(reason) = self.endpoints.observe(&self.endpoint, expected, headers) {
+        if let Err(refusal) = self.endpoints.observe(&self.endpoint, expected, headers) {
             self.leave();
-            return Err(Failure::NotSent(Unreachable(reason)));
+            return Err(Failure::NotSent(Unreachable::new(refusal.text)));
         }
-        if let Some(shown) = Bootstrap::shown_in(headers) {
-            _ = self.bootstrap.set(shown);
+        if let Some(shown) = bootstrap::shown_in(headers) {
+            _ = self.history_id.set(shown);
         }
         Ok(())
     }
@@ -164,9 +184,9 @@ impl Link {
             request = request.header(target_member::MEMBER, target_member::header_value(addressee.id));
         }
         // A proxy can pass the calls of one connection to different clusters.
-        let examined = call.connection.as_ref().and_then(|connection| connection.bootstrap);
-        let expected =
-            examined.map_or_else(|| self.endpoints.expected_at(&self.endpoint), |it| Expected(Some(it.id)));
+        let examined = call.connection.as_ref().and_then(|connection| connection.history_id);
+        let expected = examined
+            .map_or_else(|| self.endpoints.expected_at(&self.endpoint), |it| Expected(Some(it.bootstrap)));
         let (name, value) = expected.header();
         request = request.header(name, value);
         if call.kind == Kind::Watch {
@@ -298,17 +318,18 @@ async fn rejected(endpoint: &Url, tls: Option<&TlsConnector>, timeout: Duration,
         // A peer port with a cluster secret ends the connection in the same way.
         let advice =
             "if it uses TLS, its URL begins with https://. If it is a peer port, use the client port";
-        return Unreachable(format!("{text}; {advice}"));
+        return Unreachable::new(format!("{text}; {advice}"));
     }
     let read = async { connect(endpoint, tls, timeout).await?.read_u8().await };
     match tokio::time::timeout(timeout, read).await {
         Ok(Err(error)) if crate::tls::explain(&error).is_some() => unavailable(endpoint, &error),
-        _ => Unreachable(format!("{text}; it may require another client certificate")),
+        _ => Unreachable::new(format!("{text}; it may require another client certificate")),
     }
 }
 
 fn unavailable(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> Unreachable {
-    Unreachable(describe(endpoint, error))
+    let cause = if crate::tls::explain(error).is_some() { Cause::Tls } else { Cause::Other };
+    Unreachable { text: describe(endpoint, error), cause }
 }
 
 fn describe(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> String {

@@ -1,7 +1,7 @@
 //! The endpoints of a client, and the choice of the member for a new connection.
 
 use super::call::Kind;
-use super::link::{Failure, Link, Unreachable, connector, origin, uses_tls};
+use super::link::{Cause, Failure, Link, Unreachable, connector, origin, uses_tls};
 use super::settings::{Endpoint, RetryPolicy, Settings};
 use crate::net::backoff::Backoff;
 use crate::net::resolver;
@@ -151,7 +151,7 @@ impl Members {
             RetryPolicy::Endless => self.race(&urls, current.latest.as_ref()).await?,
         };
         // Nothing shows that this address leads to the same cluster, and the given ones may still work.
-        if was_dropped && link.bootstrap().is_none() && !self.is_given(&link.endpoint) {
+        if was_dropped && link.history_id().is_none() && !self.is_given(&link.endpoint) {
             link = self.open_given().await.unwrap_or(link);
         }
         current.latest = Some(link.endpoint.clone());
@@ -202,7 +202,7 @@ impl Members {
             };
             self.note(endpoint, unreachable.to_string());
             // A client that has had a connection waits until the certificate is repaired.
-            if self.connections() == 0 && crate::tls::is_explained(&unreachable.0) {
+            if self.connections() == 0 && unreachable.cause == Cause::Tls {
                 return Err((endpoint.clone(), Failure::NotSent(unreachable)));
             }
             sleep(backoff.pause()).await;
@@ -214,7 +214,7 @@ impl Members {
         let (tls, timeouts) = (tls.transpose().map_err(Failure::Settings)?, &self.settings.timeouts);
         let opened = Box::pin(Link::open(endpoint, &self.endpoints, tls, timeouts.tcp));
         let opened = timeout(timeouts.connection, opened).await;
-        let silent = |_| Err(Unreachable(format!("{} does not respond", origin(endpoint))));
+        let silent = |_| Err(Unreachable::new(format!("{} does not respond", origin(endpoint))));
         opened.unwrap_or_else(silent).map_err(Failure::NotSent)
     }
 }

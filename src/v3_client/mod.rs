@@ -18,7 +18,7 @@ pub(crate) use call::Connection;
 pub(crate) use call::{Call, Kind, Messages, Responses, decode};
 pub(crate) use client::{Client, Failures};
 pub(crate) use lease::{Caller, Lease, Lost, Registration};
-pub(crate) use link::{Failure, origin, uses_tls};
+pub(crate) use link::{Cause, Failure, origin, uses_tls};
 pub(crate) use session::{Credentials, needs_login};
 pub(crate) use settings::{Endpoint, PAUSE, RetryPolicy, Settings, Timeouts};
 pub(crate) use v2_leader::NamedKey;

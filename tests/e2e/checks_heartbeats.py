@@ -9,7 +9,7 @@ from cluster import can_write, request
 from disks import fill, free_disk, give_own_disk
 from driver import Loop, expect_alive
 from fleet import SecretFleet, names, probe, wait_for, wait_for_log, wait_for_reserve
-from operating import Client, metric, quorate
+from operating import Client, metric
 from programs import etcdctl_command, start
 
 # With this size, a disk has the default reserve of 64 MiB.

@@ -3,7 +3,7 @@
 import socket
 
 import gateway
-from checking import BRIDGE, check, expect, expect_equal
+from checking import BRIDGE, check, expect_equal
 from checks_addresses import use_name_server
 from cluster import ROOT, free_port
 from edition import TOKEN, launchers, service_with_token

@@ -52,7 +52,7 @@ static MEMBER: LazyLock<Member> = LazyLock::new(|| {
         .peer_url(("127.0.0.1", peer_port));
     let runtime = Runtime::new().expect("a runtime");
     let server = runtime.block_on(Server::start(config)).expect("the member starts");
-    _ = rustls::crypto::ring::default_provider().install_default();
+    _ = quorate::internals::tls::provider().install_default();
     let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(20));
     Member { runtime, client: client.build().expect("a client"), port, _server: server, _dir: dir }
 });

@@ -2,6 +2,7 @@
 
 #![no_main]
 
+use quorate::internals::frontend::Logins;
 use quorate::internals::frontend::{ServeConfig, serve};
 use quorate::{Config, Server};
 use std::io::{Read as _, Write as _};
@@ -21,13 +22,15 @@ fn start() -> (Runtime, SocketAddr) {
     let config = Config::new("m", dir).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
     let member = Box::leak(Box::new(runtime.block_on(Server::start(config)).expect("a member")));
     runtime.block_on(member.ready()).expect("a leader");
-    let config = ServeConfig { auth_guest: true, ..ServeConfig::default() };
+    let config =
+        ServeConfig { logins: Logins { auth_guest: true, ..Logins::default() }, ..ServeConfig::default() };
     runtime.spawn(serve(vec![listener.into()], member.handle(), config, std::future::pending()));
     // With users, the fuzzer has the rights of a guest. Otherwise, it could add members or start a
     // migration, and the member would connect to any address that the fuzzer invents.
     let root = r#"{"user":"root","password":"no corpus has this text"}"#;
     for (path, body) in [("users/root", root), ("enable", "")] {
-        let head = format!("Host: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+        let head =
+            format!("Host: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
         let mut stream = TcpStream::connect(("127.0.0.1", address.port())).expect("a connection");
         write!(stream, "PUT /v2/auth/{path} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("a request");
         let mut status = [0; 10];

@@ -67,7 +67,7 @@ async fn a_new_cluster_continues_from_a_backup_of_a_cluster_under_load() {
     let old = Cluster::start(3).await;
     let handle = old.handle(0);
     handle.set("/_hidden/key", "hidden", None).await.unwrap();
-    handle.set("/lasts", "long", Some(Duration::from_secs(9000))).await.unwrap();
+    handle.set("/lasts", "long", Some(Duration::from_mins(150))).await.unwrap();
     let binary = Write::Set {
         key: Key::parse(b"/binary"),
         value: BINARY.into(),
@@ -195,7 +195,7 @@ async fn a_backup_needs_a_quorum_unless_it_is_local() {
     let mut cluster = Cluster::start_with(2, |config| config.election_timeout = Duration::from_secs(1)).await;
     eventually("a write", async || cluster.handle(0).set("/k", "v", None).await.map(drop)).await;
     cluster.stop(1).await;
-    eventually("the loss of the leader", async || cluster.handle(0).status().leader == 0).await;
+    eventually("the loss of the leader", async || cluster.handle(0).status().condition.leader == 0).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup.gz").to_str().unwrap().to_owned();
     let url = cluster.members[0].config.advertise_client_urls[0].to_string();

@@ -19,7 +19,13 @@ use tokio::net::{TcpListener, TcpStream};
 async fn tls_proxy(dir: &Path, member: &HttpUrl) -> HttpUrl {
     let chain = vec![CertificateDer::from_pem_file(dir.join("proxy.crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(dir.join("proxy.key")).unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+    let builder = rustls::ServerConfig::builder_with_provider(Arc::new(quorate::internals::tls::provider()));
+    let config = builder
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .unwrap();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, port) = (HttpUrl::from(listener.local_addr().unwrap()).to_https(), member.port());

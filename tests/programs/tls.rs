@@ -334,7 +334,7 @@ fn certificates_are_renewed_and_revoked_without_a_restart() {
     wait_until("end of the alarm", || !is_invalid(&member));
 
     // A certificate of many years that expires tomorrow.
-    let tomorrow = SystemTime::now() + Duration::from_secs(24 * 3600);
+    let tomorrow = SystemTime::now() + Duration::from_hours(24);
     Authority::new(&certs.join("n1"), "other").issue_until(tomorrow, "server", 1, &["127.0.0.1"]);
     wait_until("warning", || member.process.log_text().contains("expires soon"));
 }

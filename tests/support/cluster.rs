@@ -93,7 +93,7 @@ impl Cluster {
     pub async fn leader(&self) -> usize {
         let is_leader = |at: &usize| {
             let status = self.members[*at].server.as_ref().map(|server| server.handle().status());
-            status.is_some_and(|status| status.leader == status.id)
+            status.is_some_and(|status| status.is_leader())
         };
         eventually("a leader", async || (0..self.members.len()).find(is_leader)).await
     }
@@ -101,7 +101,8 @@ impl Cluster {
     /// The highest commit index and the highest term of all members.
     pub fn position(&self) -> (u64, u64) {
         let statuses = (0..self.members.len()).map(|at| self.handle(at).status());
-        statuses.fold((0, 0), |(index, term), s| (index.max(s.commit), term.max(s.term)))
+        statuses
+            .fold((0, 0), |(index, term), s| (index.max(s.condition.committed), term.max(s.condition.term)))
     }
 
     /// Checks that each running member accepts a write, returns the write of another member, and

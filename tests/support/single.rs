@@ -75,7 +75,7 @@ impl Single {
     /// Whether the member has finished its own writes, which would change the index.
     fn is_ready(&self) -> bool {
         let mut connection = self.connect();
-        let mut body = |path| connection.get(path).map(|response| response.text()).unwrap_or_default();
+        let mut body = |path| connection.get(path).map_or_default(|response| response.text());
         let version = body("/version");
         body("/health").contains("true")
             && version.contains("cluster\":\"")

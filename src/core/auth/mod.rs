@@ -29,8 +29,6 @@ pub use table::{Size, Table};
 pub use tokens::{TokenChange, TokenHash, Tokens};
 pub use users::{UNKNOWN_HASH, User, check_password};
 
-use crate::strict::Strict as _;
-
 /// The role that may do everything, and the user who always has it.
 pub const ROOT: &str = "root";
 
@@ -116,7 +114,7 @@ impl Auth {
         {
             return Err(AuthError::EntryTooLarge.into());
         }
-        next.revision = next.revision.plus(1);
+        next.revision = next.revision.strict_add(1);
         Ok((next, result))
     }
 

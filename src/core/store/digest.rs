@@ -48,7 +48,7 @@ pub(super) fn after(digest: u64, event: &Event) -> u64 {
         prev_modified,
     ];
     let mut bytes = [0; 14 * size_of::<u64>()];
-    for (word, field) in bytes.chunks_exact_mut(size_of::<u64>()).zip(fields) {
+    for (word, field) in bytes.as_chunks_mut::<{ size_of::<u64>() }>().0.iter_mut().zip(fields) {
         word.copy_from_slice(&field.to_le_bytes());
     }
     xxh3_64(&bytes)

@@ -13,7 +13,6 @@ use super::state_machine::{Outcome, Store};
 use super::time::ClusterTime;
 use super::v2::apply::Timing;
 use super::v2::history::EventHistory;
-use crate::strict::Strict as _;
 
 impl Store {
     /// Applies an event of the other store. Its index is that of the last change of `node`.
@@ -30,7 +29,7 @@ impl Store {
         if node.modified() <= self.index || node.path().is_root() {
             return None;
         }
-        self.advance_to(node.modified().minus(1));
+        self.advance_to(node.modified().strict_sub(1));
 
         let mut before_removal = None;
         if action.removes() {
@@ -77,7 +76,7 @@ impl Store {
     /// Forgets all events, because later ones are missing. The next event has at least the index
     /// `first_event`.
     pub fn restart_history(&mut self, first_event: u64) {
-        let first_event = first_event.max(self.index.plus(1));
+        let first_event = first_event.max(self.index.strict_add(1));
         self.history = EventHistory::new(self.history.limits(), first_event);
         self.index = first_event - 1;
     }

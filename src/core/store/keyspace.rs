@@ -12,7 +12,6 @@ use super::key_range::KeyRange;
 use super::node::{Fields, NODE_BYTES, Node, Parts};
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
 use super::removed::Removed;
-use crate::strict::Strict as _;
 use std::ops::Bound;
 
 /// A walk visits about this many nodes in the time of one search.
@@ -287,7 +286,7 @@ impl Keyspace {
             return Totals::default();
         }
         let mut totals = byte_order::totals_from(&self.nodes, keys.start());
-        totals -= keys.end().map(|end| byte_order::totals_from(&self.nodes, end)).unwrap_or_default();
+        totals -= keys.end().map_or_default(|end| byte_order::totals_from(&self.nodes, end));
         totals += self.flat.totals((Some(&keys.start()[..]), keys.end().map(|end| &end[..])));
         totals
     }
@@ -295,7 +294,7 @@ impl Keyspace {
     /// Updates the size and the indexes after many nodes were removed. `is_removed` recognizes them.
     fn on_pruned(&mut self, runs: Vec<Run>, is_removed: impl Fn(&Node) -> bool) -> Removed {
         let totals: Totals = runs.iter().map(|run| run.totals()).sum();
-        self.bytes = self.bytes.minus(totals.bytes);
+        self.bytes = self.bytes.strict_sub(totals.bytes);
         self.replaced_bytes += totals.memory_bytes();
         let nodes = |count: fn(Totals) -> usize| {
             runs.iter().filter(move |run| count(run.totals()) > 0).flat_map(|run| run.nodes())
@@ -483,7 +482,7 @@ impl Keyspace {
 
     /// Updates the size and the indexes after `node` was removed from its tree.
     fn on_removed(&mut self, node: &Node) {
-        self.bytes = self.bytes.minus(node.size());
+        self.bytes = self.bytes.strict_sub(node.size());
         self.replaced_bytes += node.size() + NODE_BYTES;
         if node.expires() {
             self.expiring.remove(ByDeadline::key(node));

@@ -12,7 +12,6 @@ use super::removed::{FREE_INLINE_MAX, Removed};
 use super::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Location};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
-use crate::strict::Strict as _;
 use imbl::Vector;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -321,7 +320,7 @@ impl Revisions {
         goes_on: impl Fn() -> bool,
     ) -> LaterChanges<'a> {
         let mut later = LaterChanges::default();
-        let mut number = revision.plus(1).max(self.first_kept());
+        let mut number = revision.strict_add(1).max(self.first_kept());
         while number <= self.counters.current && goes_on() {
             let (block, end) = self.block_at(number);
             match block {
@@ -365,7 +364,7 @@ impl Revisions {
             return (Some((first, index)), block.end);
         }
         let next = self.blocks.range(number..).next();
-        (None, next.map_or(self.counters.current.plus(1), |(first, _)| *first))
+        (None, next.map_or(self.counters.current.strict_add(1), |(first, _)| *first))
     }
 
     fn in_block(&self, first: i64, offset: u16) -> &Arc<Revision> {
@@ -403,7 +402,7 @@ impl Revisions {
         *events += revision.event_count().max(1);
         if *events >= BLOCK_EVENTS {
             let (revisions, _) = std::mem::take(&mut self.unfinished_block);
-            let end = revision.number.plus(1);
+            let end = revision.number.strict_add(1);
             let first = (end - revisions).max(self.first_kept());
             Arc::make_mut(&mut self.blocks).insert(first, Arc::new(Block { end, index: OnceLock::new() }));
         }
@@ -448,7 +447,7 @@ impl Revisions {
     }
 
     pub(super) fn first_kept(&self) -> i64 {
-        self.counters.current.plus(1) - (self.kept.len() as u64).cast_signed()
+        self.counters.current.strict_add(1) - (self.kept.len() as u64).cast_signed()
     }
 
     /// Adds the next revision.
@@ -458,7 +457,7 @@ impl Revisions {
         changes: ChangeList,
         limits: HistoryLimits,
     ) -> Arc<Revision> {
-        self.counters.current = self.counters.current.plus(1);
+        self.counters.current = self.counters.current.strict_add(1);
         let revision = Arc::new(Revision::new(self.counters.current, time, self.origin.clone(), changes));
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_back(Arc::clone(&revision));
@@ -499,7 +498,7 @@ impl Revisions {
             }
             let Some(first) = self.kept.pop_front() else { break };
             self.dropped_wall_ms = first.origin.wall_ms;
-            self.memory_bytes = self.memory_bytes.minus(first.memory_bytes);
+            self.memory_bytes = self.memory_bytes.strict_sub(first.memory_bytes);
             self.counters.oldest = self.counters.oldest.max(first.number + 1);
             if self.blocks.first_key_value().is_some_and(|(start, _)| *start == first.number) {
                 Arc::make_mut(&mut self.blocks).remove(&first.number);

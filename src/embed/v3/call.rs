@@ -18,7 +18,7 @@ pub(super) const LEASE: &str = "the lease";
 pub(super) fn unserved(call: &Call, failures: Failures) -> Error {
     let errors = failures.into_iter().map(|(_, failure)| match failure {
         Failure::Settings(reason) => Error::Invalid(reason),
-        Failure::NotSent(unreachable) => Error::Unavailable(unreachable.0),
+        Failure::NotSent(unreachable) => Error::Unavailable(unreachable.text),
         Failure::Login(status) => error(&status, false),
         Failure::Sent(status) => failed(call, &status),
     });

@@ -6,6 +6,7 @@ use crate::embed::local::{self, Local};
 use crate::embed::operations::{Depth, Lookup};
 use crate::embed::tasks::{in_task, read_ahead};
 use crate::frontend::{InProcess, KvRequest};
+use crate::history::HistoryId;
 use crate::proto::v3::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::v2_client;
 use crate::v3_client::{self, Call, Caller, Credentials, Kind, Responses, RetryPolicy, Timeouts, decode};
@@ -98,10 +99,10 @@ impl Client {
     }
 
     /// The bootstrap of the cluster in use, if it has shown one. That of an embedded member never changes.
-    pub(super) fn bootstrap(&self) -> Option<u64> {
+    pub(super) fn history_id(&self) -> Option<HistoryId> {
         match &self.0 {
             Transport::Member(..) => None,
-            Transport::Grpc(remote, _) => remote.members.endpoints.bootstrap(),
+            Transport::Grpc(remote, _) => remote.members.endpoints.history_id(),
         }
     }
 

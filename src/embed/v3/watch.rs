@@ -10,8 +10,8 @@ use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
+use crate::history::Anchor;
 use crate::net::backoff::Backoff;
-use crate::net::bootstrap::Anchor;
 use crate::net::watch_position::{bootstrapped_again, gone_back, implied_by_start};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v3_client::{Call, Kind, Messages, decode};
@@ -85,7 +85,7 @@ impl WatchRequest {
             None => self.current_revision().await?,
         };
         let seen = self.after.map_or(revision, |after| implied_by_start(after.cast_unsigned()).cast_signed());
-        let anchor = Anchor::new(self.client.bootstrap());
+        let anchor = Anchor::new(self.client.history_id());
         let responses = match self.start(revision).await {
             Ok(responses) => responses,
             // Members refuse watches during an election. The watch tries again when it is read.
@@ -146,7 +146,7 @@ impl Source {
                 // The header of this response says nothing about the events that were sent.
                 Some(Ok(response)) if response.created => {
                     self.check_member(types::revision(response.header)).await?;
-                    if self.anchor.has_moved(self.request.client.bootstrap()) {
+                    if self.anchor.has_moved(self.request.client.history_id()) {
                         return Err(Error::EventsLost(bootstrapped_again("revision", self.revision)));
                     }
                 }

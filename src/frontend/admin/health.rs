@@ -52,10 +52,10 @@ pub(crate) fn health(app: &App, query: Option<&str>) -> Response {
     checks.retain(|(name, _)| !query.is_serializable || !needs_cluster(name));
     let healthy = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = format!(r#"{{"health":"{healthy}""#);
-    let alarms = alarm_names(&status, app.config.is_etcd3);
+    let alarms = alarm_names(&status, app.config.apis.is_etcd3);
     if !alarms.is_empty() {
         _ = write!(body, r#","reason":"ALARM {}""#, alarms.join(" "));
-    } else if app.config.is_etcd3 && healthy {
+    } else if app.config.apis.is_etcd3 && healthy {
         body.push_str(r#","reason":"""#);
     }
     body.push('}');
@@ -138,9 +138,9 @@ fn probe(mut checks: Vec<Check>, only: Option<&[u8]>, query: &Query) -> Response
 pub(crate) fn ok_to_stop(app: &App) -> Response {
     let status = app.member.status();
     let does_not_vote = matches!(app.member.refusal(), Some(BackendError::Removed | BackendError::Corrupt));
-    let problem = if status.can_stop || does_not_vote {
+    let problem = if status.condition.can_stop || does_not_vote {
         None
-    } else if status.leader == 0 {
+    } else if status.condition.leader == 0 {
         Some("there is no leader, so the cluster may already lack a quorum")
     } else if app.member.summary().members.len() == 1 {
         Some("this is the only member")

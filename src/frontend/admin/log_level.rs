@@ -16,7 +16,7 @@ struct NewLevel {
 
 /// Responds to `PUT /config/local/log`.
 pub(crate) async fn handle(app: &App, request: &mut Request<Incoming>) -> Response {
-    let body = match request_body::read(app, request, app.config.max_body_bytes).await {
+    let body = match request_body::read(app, request, app.config.limits.max_body_bytes).await {
         Ok(body) => body,
         Err(error) => {
             let response = response::message(error.status(), &error.to_string());

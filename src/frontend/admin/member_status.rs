@@ -16,7 +16,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{is_healthy, readiness};
 use crate::frontend::shared::statistics::counters::{Counters, FAILURE_STATUSES, RequestKind};
 use crate::member::{Member, Summary, Traffic};
-use crate::replica::MemberInfo;
+use crate::replica::{Condition, MemberInfo};
 use crate::store::ClusterTime;
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -56,7 +56,8 @@ pub(crate) fn document(app: &App) -> Bytes {
 }
 
 fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
-    let (status, core) = app.member.status_and_condition();
+    let status = app.member.status();
+    let Condition { term, committed, applied, reserve, ref outlook, .. } = status.condition;
     let state = app.member.summary();
     let traffic = app.member.traffic();
     let healing = state.healing_settings();
@@ -64,11 +65,12 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let is_spare =
         |member: &Member| heals && state.member_infos.get(&member.id).is_some_and(MemberInfo::is_spare);
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
-    let wastes_a_standby = healing.size == 2 && core.ready_standbys.is_some_and(|count| count > 0);
+    let ready_standbys = reserve.filter(|_| heals).map(|reserve| reserve.standbys);
+    let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
     let leftovers = app.member.leftovers();
     let survivor = app.member.survivor(&status);
     let clock_ahead_seconds = app.member.clock_ahead_seconds();
-    let has_wrong_clock = clock_ahead_seconds != 0 && ![0, status.id].contains(&status.leader);
+    let has_wrong_clock = clock_ahead_seconds != 0 && ![0, status.id].contains(&status.condition.leader);
     let mistakes = [
         has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
@@ -82,9 +84,17 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         cluster_id: hex(status.cluster_id),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime: Some(app.started.elapsed().unwrap_or_default().as_secs()),
-        leader: (status.leader != 0).then(|| hex(status.leader)),
+        leader: (status.condition.leader != 0).then(|| hex(status.condition.leader)),
         leader_uptime: status.leader_uptime.as_secs_f64(),
-        core,
+        term,
+        committed,
+        applied,
+        failures_survived: reserve.map(|reserve| reserve.failures),
+        ready_standbys,
+        repairing: outlook
+            .as_ref()
+            .and_then(|outlook| outlook.safety)
+            .is_some_and(|safety| safety.is_repairing),
         healthy: is_healthy(app, &status),
         problems: readiness(app, &status)
             .into_iter()
@@ -111,8 +121,8 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         watchers: app.counters.watchers(),
         reads: Requests::sum(&app.counters, &[RequestKind::Get, RequestKind::QuorumGet]),
         writes: Requests::sum(&app.counters, &[RequestKind::Put, RequestKind::Post, RequestKind::Delete]),
-        web_editing: app.config.web_editing,
-        v2_enabled: app.config.enable_v2,
+        web_editing: app.config.browsers.web_editing,
+        v2_enabled: app.config.apis.enable_v2,
         v3: Some(V3Status::new(&state, app.member.clock().cluster)),
         members: state
             .members
@@ -120,8 +130,6 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
             .map(|member| ListedMember::new(member, is_spare(member), &traffic))
             .collect(),
         caller,
-        detour: None,
-        bootstrap: None,
     };
     serde_json::to_vec(&document).expect("all keys are texts").into()
 }

@@ -30,7 +30,7 @@ pub(crate) async fn text(app: &App) -> Result<String, String> {
     health_checks(&mut metrics, &app.counters);
     peers(&mut metrics, &app.member.traffic());
     process(&mut metrics, app);
-    certificates(&mut metrics, &app.config.tls_ports);
+    certificates(&mut metrics, &app.config.listeners.tls_ports);
     app.member.metrics(&mut metrics);
     super::limits::write_metrics(&mut metrics, app, &quotas);
     metrics.encode()
@@ -105,7 +105,7 @@ fn health_checks(metrics: &mut Metrics, counters: &Counters) {
 fn member(metrics: &mut Metrics, app: &App) {
     let status = app.member.status();
     let state = app.member.summary();
-    let is_leader = status.leader != 0 && status.leader == status.id;
+    let is_leader = status.is_leader();
     let is_learner = state.members.get(&status.id).is_some_and(|member| member.learner);
     let mut gauge = |name, help, value: u64| metrics.gauge(name, help, value as f64);
     // A machine that forwards its clients has no member yet, and only knows whether their member is well.
@@ -113,12 +113,16 @@ fn member(metrics: &mut Metrics, app: &App) {
     gauge(
         "etcd_server_has_leader",
         "Whether a leader is known.",
-        forwards_well.unwrap_or(status.leader != 0).into(),
+        forwards_well.unwrap_or(status.condition.leader != 0).into(),
     );
     gauge("etcd_server_is_leader", "Whether this member is the leader.", is_leader.into());
     gauge("etcd_server_is_learner", "Whether this member is a learner, without a vote.", is_learner.into());
-    gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
-    gauge("etcd_server_proposals_applied_total", "Highest applied log index.", status.applied);
+    gauge(
+        "etcd_server_proposals_committed_total",
+        "Highest committed log index.",
+        status.condition.committed,
+    );
+    gauge("etcd_server_proposals_applied_total", "Highest applied log index.", status.condition.applied);
     gauge("etcd_debugging_store_watchers", "Number of watchers.", app.counters.watchers());
     gauge(
         "quorate_core_stalled",
@@ -129,11 +133,13 @@ fn member(metrics: &mut Metrics, app: &App) {
     gauge(
         "quorate_ok_to_stop",
         "Whether the cluster keeps its quorum if this member stops.",
-        status.can_stop.into(),
+        status.condition.can_stop.into(),
     );
     // A follower has no figure until the first report of its leader.
-    if let Some(reserve) =
-        status.reserve.or((status.leader == 0 && forwards_well.is_none()).then(Reserve::default))
+    if let Some(reserve) = status
+        .condition
+        .reserve
+        .or((status.condition.leader == 0 && forwards_well.is_none()).then(Reserve::default))
     {
         gauge(
             "quorate_failures_survived",
@@ -151,7 +157,7 @@ fn member(metrics: &mut Metrics, app: &App) {
         "Whether this member leads, and its discovery token belongs to another cluster.",
         status.has_lost_token.into(),
     );
-    gauge("quorate_raft_term", "Current Raft term.", status.term);
+    gauge("quorate_raft_term", "Current Raft term.", status.condition.term);
     gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);
     gauge("quorate_store_nodes", "Number of keys and directories.", state.nodes as u64);
     gauge("quorate_store_bytes", "Total size of all keys and values.", state.bytes);

@@ -1,11 +1,10 @@
 //! The resources of the process, as Linux reports them.
 
+use crate::system::thread_state::cpu_time;
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use rustix::process::{Resource, getrlimit};
 use std::fs;
-
-/// The unit of times in `/proc/PID/stat`. It is part of the kernel's interface, and the same on
-/// every architecture.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The resources that the process uses. A value is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,28 +24,15 @@ pub(crate) struct Process {
 impl Process {
     /// Reads the current values. Takes tens of microseconds, or longer with many open files.
     pub(crate) fn read() -> Self {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let bytes = |name: &str| -> Option<u64> {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-            kilobytes.checked_mul(1024)
-        };
+        let stat = Stat::from_file("/proc/self/stat").ok();
         Self {
-            resident: bytes("VmRSS:"),
-            virtual_size: bytes("VmSize:"),
-            cpu: fs::read_to_string("/proc/self/stat").ok().and_then(|stat| cpu(&stat)),
+            resident: stat.as_ref().map(|stat| stat.rss * rustix::param::page_size() as u64),
+            virtual_size: stat.as_ref().map(|stat| stat.vsize),
+            cpu: stat.as_ref().map(|stat| cpu_time(stat).as_secs_f64()),
             open_files: fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as u64),
             max_files: getrlimit(Resource::Nofile).current,
         }
     }
-}
-
-/// User and system time in seconds: the 12th and 13th field after the process name. The name may
-/// contain anything, and ends with the last `)`.
-fn cpu(stat: &str) -> Option<f64> {
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
-    let mut ticks = || fields.next()?.parse::<f64>().ok();
-    Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
 }
 
 #[cfg(test)]
@@ -55,10 +41,9 @@ mod tests {
 
     #[test]
     fn linux_reports_all_values() {
-        let Process { resident, virtual_size, open_files, max_files, .. } = Process::read();
+        let Process { resident, virtual_size, cpu, open_files, max_files } = Process::read();
         assert!(resident.unwrap() > 100_000 && virtual_size >= resident);
         assert!(open_files.unwrap() > 2 && max_files.unwrap() >= open_files.unwrap());
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 1 0 5 6 7";
-        assert_eq!(cpu(stat), Some(2.0));
+        assert!(cpu.is_some());
     }
 }

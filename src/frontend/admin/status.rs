@@ -24,16 +24,19 @@ const V3_AGENTS: [&str; 2] = ["Patroni/", "LuaSocket"];
 /// The version of Quorate must not be in the body: some clients search the whole text for a
 /// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
 pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
-    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let agent = headers.get(USER_AGENT).map_or_default(HeaderValue::as_bytes);
     let needs_v3 = V3_AGENTS.iter().any(|name| agent.starts_with(name.as_bytes()));
     let is_for_agent = needs_v3 && cfg!(feature = "v3");
-    let says_v3 = is_for_agent || app.config.report_v3 || !app.config.enable_v2;
+    let says_v3 = is_for_agent || app.config.apis.report_v3 || !app.config.apis.enable_v2;
     let EtcdVersion { server, cluster } = if says_v3 { app.config.v3_version() } else { EtcdVersion::V2 };
-    let storage =
-        if says_v3 && app.config.is_etcd3 { format!(r#","storage":"{cluster}""#) } else { String::new() };
+    let storage = if says_v3 && app.config.apis.is_etcd3 {
+        format!(r#","storage":"{cluster}""#)
+    } else {
+        String::new()
+    };
     let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"{storage}}}"#);
     let mut response = response::json(StatusCode::OK, body.into());
-    if app.config.is_etcd3 {
+    if app.config.apis.is_etcd3 {
         let name = HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
         response.headers_mut().insert(SERVER, name);
     }
@@ -62,10 +65,10 @@ pub(crate) fn debug_vars(app: &App) -> Response {
         out,
         ",\n\"raft.status\": {{\"id\":\"{:x}\",\"term\":{},\"commit\":{},\"applied\":{},\"lead\":\"{:x}\",\"raftState\":\"{}\"}}\n}}\n",
         status.id,
-        status.term,
-        status.commit,
-        status.applied,
-        status.leader,
+        status.condition.term,
+        status.condition.committed,
+        status.condition.applied,
+        status.condition.leader,
         state(&status),
     );
     let mut response = response::json(StatusCode::OK, out.freeze());

@@ -6,7 +6,6 @@
 use super::advice::Advice;
 use super::v3_lists::Availability;
 use crate::frontend::shared::statistics::counters::BOUNDED_BUCKETS;
-use crate::replica::Condition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,8 +22,15 @@ pub(crate) struct MemberStatus {
     pub leader: Option<String>,
     /// How long this member has known the leader.
     pub leader_uptime: f64,
-    #[serde(flatten)]
-    pub core: Condition,
+    pub term: u64,
+    pub committed: u64,
+    pub applied: u64,
+    /// How many more voters can fail at the same time; `null` if no leader has said so.
+    pub failures_survived: Option<u32>,
+    /// The standbys that can take a vote now; `null` also while self-healing is off.
+    pub ready_standbys: Option<u32>,
+    /// Whether self-healing is about to replace a voter, or to add one.
+    pub repairing: bool,
     /// The same as in `/health`.
     pub healthy: bool,
     /// The checks of `/health` that fail, by their names in `/readyz`.
@@ -74,12 +80,6 @@ pub(crate) struct MemberStatus {
     /// Only with `?caller=true`.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub caller: Option<CallerStatus>,
-    /// Set by the reader: why another member had to ask this one, although it advertises a URL for other machines.
-    #[serde(skip)]
-    pub detour: Option<String>,
-    /// Set by the reader: the bootstrap in the head of the response.
-    #[serde(skip)]
-    pub bootstrap: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]

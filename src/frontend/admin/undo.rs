@@ -39,7 +39,7 @@ pub(crate) async fn handle(
         old_versions(app, &caller, client, request.uri().query()).await.map(|page| page.encode_to_vec())
     } else {
         // A batch is larger than `BATCH_BYTES` only if it has a single step.
-        let limit = app.config.max_body_bytes.saturating_add(2 * BATCH_BYTES);
+        let limit = app.config.limits.max_body_bytes.saturating_add(2 * BATCH_BYTES);
         match request_body::read_in_turn(app, request, limit, client).await {
             Ok(body) => make_steps(app, &caller, client, body).await.map(|results| results.encode_to_vec()),
             Err(error) => return error.finish(Failure::new(error.status(), error).respond()),
@@ -132,7 +132,8 @@ async fn make_steps(app: &App, caller: &Caller, client: ClientId, body: Bytes) -
                     `quorate undo --from` with a backup instead";
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
-    let (now, rights, bytes_max) = (app.member.clock().cluster, permit.clone(), app.config.max_body_bytes);
+    let (now, rights, bytes_max) =
+        (app.member.clock().cluster, permit.clone(), app.config.limits.max_body_bytes);
     let (verdicts, is_history_short) = thread
         .run(move |_| {
             judge(&view.store, now, &steps, bytes_max, &|lease| may_use_lease(&rights, &view.store, lease))

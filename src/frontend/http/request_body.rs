@@ -70,7 +70,7 @@ pub(crate) async fn read(
     if body.is_end_stream() {
         return Ok(Bytes::new());
     }
-    let timeout = app.config.body_timeout;
+    let timeout = app.config.timeouts.body_timeout;
     let collected = tokio::time::timeout(timeout, collect(&app.client_memory, body, head_bytes, limit));
     collected.await.unwrap_or(Err(BodyError::TooSlow(timeout)))
 }
@@ -87,7 +87,7 @@ pub(crate) async fn read_in_turn(
     if !(buffered_bytes(request.body())..=limit).contains(&length) {
         return read(app, request, limit).await;
     }
-    let timeout = app.config.body_timeout;
+    let timeout = app.config.timeouts.body_timeout;
     let uploaded =
         Box::pin(tokio::time::timeout(timeout, upload(&app.client_memory, request, length, client)));
     uploaded.await.unwrap_or(Err(BodyError::TooSlow(timeout)))

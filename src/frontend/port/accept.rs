@@ -97,10 +97,10 @@ pub(crate) fn serve_with_sockets(
         listeners.into_iter().map(Source::tcp).chain(sockets.into_iter().map(Source::unix)).collect();
     listeners.extend(tunnels.map(Source::tunnels));
     let config = &app.config;
-    let grace = config.shutdown_grace;
+    let grace = config.timeouts.shutdown_grace;
     let connections = connections_max(config);
-    let per_address = config.max_connections_per_address.unwrap_or(connections);
-    let slots = Arc::new(Slots::new(connections, per_address, config.header_timeout));
+    let per_address = config.limits.max_connections_per_address.unwrap_or(connections);
+    let slots = Arc::new(Slots::new(connections, per_address, config.timeouts.header_timeout));
     let core = config.core_runtime.clone().map(|runtime| CoreRuntime::new(runtime, app.member.clone()));
     let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
@@ -129,15 +129,15 @@ pub(crate) fn serve_with_sockets(
 /// Maximum number of connections. It leaves [`RESERVED_DESCRIPTORS`], or half of all descriptors if
 /// that is less, because the log needs one for each new file.
 fn connections_max(config: &ServeConfig) -> u32 {
-    let Some(descriptors) = getrlimit(Resource::Nofile).current else { return config.max_connections };
+    let Some(descriptors) = getrlimit(Resource::Nofile).current else { return config.limits.max_connections };
     let available = (descriptors / 2).max(descriptors.saturating_sub(RESERVED_DESCRIPTORS));
     // A connection that is passed on needs a second descriptor.
     let available = if config.diversion.is_some() { available / 2 } else { available };
     let available = u32::try_from(available).unwrap_or(u32::MAX);
-    if available < config.max_connections {
+    if available < config.limits.max_connections {
         tracing::info!(connections = available, "the limit of open files also limits client connections");
     }
-    available.min(config.max_connections)
+    available.min(config.limits.max_connections)
 }
 
 /// Accepts connections in an endless loop.
@@ -152,13 +152,13 @@ async fn accept(
     let Source { entrance, address: own, tls } = listener;
     let uses_unix_socket = matches!(entrance, Entrance::Own(Acceptor::Unix(_)));
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
-    let is_monitor = is_in(&app.config.metrics_addresses);
-    let is_tls_optional = is_in(&app.config.optional_tls_addresses);
+    let is_monitor = is_in(&app.config.listeners.metrics_addresses);
+    let is_tls_optional = is_in(&app.config.listeners.optional_tls_addresses);
     let is_at = |bridge: &IpNet| !is_monitor && own.is_some_and(|own| own.ip() == bridge.addr());
-    let bridges = &app.config.container_bridges;
+    let bridges = &app.config.listeners.container_bridges;
     let is_at_bridge = bridges.iter().any(is_at);
-    let own_slots =
-        is_monitor.then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
+    let own_slots = is_monitor
+        .then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.timeouts.header_timeout)));
     let slots = own_slots.as_ref().unwrap_or(slots);
     loop {
         let (socket, address) = match entrance.accept().await {

@@ -116,7 +116,7 @@ async fn serve_requests(
             let handshake = Box::pin(handshake::accept(tls, socket, &app.client_memory));
             let Some(Some(encrypted)) = unless_aborted(handshake, &mut server).await else { return };
             client.is_encrypted = true;
-            if app.config.certified_users {
+            if app.config.logins.certified_users {
                 let name = encrypted.certificate().and_then(RemoteCertificate::common_name);
                 client.certified_user = name.map(Arc::from);
             }
@@ -126,9 +126,9 @@ async fn serve_requests(
     };
     let state = ConnectionState::new(affinity, Arc::clone(&app.client_memory), client);
     let limits = Limits {
-        header: app.config.header_timeout,
-        idle: app.config.idle_timeout,
-        write_stall: app.config.write_stall_timeout,
+        header: app.config.timeouts.header_timeout,
+        idle: app.config.timeouts.idle_timeout,
+        write_stall: app.config.timeouts.write_stall_timeout,
     };
     let mut stream = TimedStream::new(socket, state.clone(), limits);
     let is_http2 = tokio::select! {

@@ -109,7 +109,7 @@ async fn respond_to(
         return response::closing(unavailable(route, &error)); // the body was not read
     }
     // `quorate status` must be able to ask a member why it has not got its bootstrap yet.
-    let is_exempt = matches!(route, Ok(Route::MemberStatus)) && app.member.bootstrap().is_none();
+    let is_exempt = matches!(route, Ok(Route::MemberStatus)) && app.member.history_id().is_none();
     let checked = Checked::of(app, request.headers()).filter(|_| !is_exempt);
     if let Some(refused) = checked.filter(|checked| checked.is_refused) {
         return Box::pin(misdirected(app, request, refused)).await;
@@ -189,7 +189,7 @@ async fn respond_to(
     }
     if !request.body().is_end_stream() && !response.headers().contains_key(CONNECTION) {
         // The handler did not need the body, but the next request comes after it.
-        if Box::pin(request_body::read(app, request, app.config.max_body_bytes)).await.is_err() {
+        if Box::pin(request_body::read(app, request, app.config.limits.max_body_bytes)).await.is_err() {
             response = response::closing(response);
         }
     }
@@ -202,7 +202,7 @@ async fn respond_to(
 /// The response to a request for another cluster. It closes the connection, so that the client looks its name up again.
 async fn misdirected(app: &App, request: &mut Request<Incoming>, refused: Checked) -> Response {
     // Closing with an unread body would reset the connection, and the client would not know the fate of its write.
-    _ = request_body::read(app, request, app.config.max_body_bytes).await;
+    _ = request_body::read(app, request, app.config.limits.max_body_bytes).await;
     let mut response = response::closing(response::message(StatusCode::MISDIRECTED_REQUEST, REFUSAL));
     refused.show(app, response.headers_mut());
     response
@@ -261,8 +261,8 @@ fn is_open(app: &App, route: &Route, connection: &ConnectionState) -> bool {
     match route {
         Route::Metrics | Route::Health | Route::Live(_) | Route::Ready(_) | Route::OkToStop => true,
         _ if connection.is_monitor() => false,
-        Route::Keys(_) | Route::NewToken => app.config.enable_v2,
-        Route::Gateway => app.config.enable_gateway,
+        Route::Keys(_) | Route::NewToken => app.config.apis.enable_v2,
+        Route::Gateway => app.config.apis.enable_gateway,
         _ => true,
     }
 }

@@ -121,7 +121,8 @@ impl Wanted {
     ) -> Result<hyper::Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let user = gate::permit(app, &Caller::of_v3(&head.headers, connection), |_| true).await?.user;
-        let body = timeout(app.config.body_timeout, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
+        let body =
+            timeout(app.config.timeouts.body_timeout, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
         let Ok(Ok(body)) = body else {
             return Err(Status::invalid_argument(
                 "the request for another member is incomplete, or too large",

@@ -73,7 +73,7 @@ impl App {
     pub(crate) fn new(member: Handle, config: ServeConfig) -> Self {
         let auth_backend = member.clone();
         Self {
-            held_requests: Semaphore::new(config.max_held_requests),
+            held_requests: Semaphore::new(config.limits.max_held_requests),
             is_announced: AtomicBool::new(false),
             member,
             counters: Arc::default(),
@@ -81,14 +81,14 @@ impl App {
             started: SystemTime::now(),
             closing: Arc::default(),
             shutdown: CancellationToken::new(),
-            snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
-            client_memory: ClientMemory::new(config.client_memory_bytes),
+            snapshots: Arc::new(Snapshots::new(config.limits.client_memory_bytes as u64)),
+            client_memory: ClientMemory::new(config.limits.client_memory_bytes),
             write_turns: WriteTurns::new(),
             rates: Rates::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
             repeated_user_change: tokio::sync::Mutex::default(),
-            logins: Logins::new(config.auth_token_ttl, config.jwt.clone()),
+            logins: Logins::new(config.logins.auth_token_ttl, config.logins.jwt.clone()),
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),
             granted: Granted::default(),
@@ -134,8 +134,12 @@ impl App {
     /// The step takes longer than the timeout for requests, or too many requests wait already.
     pub(crate) async fn hold_until(&self, step: impl Future<Output = ()>) -> Result<(), BackendError> {
         let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };
-        tokio::time::timeout(self.config.request_timeout, step).await.map_err(|_| {
-            if self.member.status().leader == 0 { BackendError::NoLeader } else { BackendError::Timeout }
+        tokio::time::timeout(self.config.timeouts.request_timeout, step).await.map_err(|_| {
+            if self.member.status().condition.leader == 0 {
+                BackendError::NoLeader
+            } else {
+                BackendError::Timeout
+            }
         })
     }
 

@@ -1,4 +1,4 @@
-//! Limits and timeouts of the server.
+//! The settings of the client port.
 
 use super::access::jwt::Jwt;
 use super::diversion::Diversion;
@@ -28,8 +28,45 @@ impl EtcdVersion {
 }
 
 /// Settings of the HTTP server.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ServeConfig {
+    /// What one client, or all together, may take.
+    pub limits: Limits,
+    /// How long the server waits, and how often it sends signs of life.
+    pub timeouts: Timeouts,
+    /// Which pages may use the API.
+    pub browsers: Browsers,
+    /// How clients prove who they are.
+    pub logins: Logins,
+    /// Which APIs are served, and how they behave.
+    pub apis: Apis,
+    /// What differs between the sockets.
+    pub listeners: Listeners,
+    /// The name and the client URLs that this member announces. It is not healthy while the cluster lists others.
+    pub announcement: Option<(String, Vec<String>)>,
+    /// The member starts with the data of an etcd, whose other members may still serve the clients.
+    pub takes_over: bool,
+    /// What the status shows of the cluster secret.
+    pub secret_fingerprints: String,
+    /// The certificates for connections to an etcd whose keys this cluster takes over.
+    pub client_tls: TlsFiles,
+    /// Runtime of the core thread, which runs Raft. If set, this thread also serves connections
+    /// while there are only a few, which saves thread switches.
+    pub core_runtime: Option<Handle>,
+    /// Gets the connections of clients first, if the daemon has found its cluster full.
+    pub diversion: Option<Arc<dyn Diversion>>,
+}
+
+impl ServeConfig {
+    /// The version that clients of the v3 API see.
+    pub(crate) fn v3_version(&self) -> EtcdVersion {
+        if self.apis.is_etcd3 { EtcdVersion::EDITION } else { EtcdVersion::V3 }
+    }
+}
+
+/// What one client, or all together, may take.
+#[derive(Clone, Debug)]
+pub struct Limits {
     /// Maximum number of connections. Every watcher needs a connection. The maximum is lower if the
     /// limit of open files requires it. Further clients get status 503, unless the server can close
     /// a connection that has sent nothing for `header_timeout`.
@@ -43,6 +80,32 @@ pub struct ServeConfig {
     /// clients lose their connections. The same limit applies to old versions of the keys that are
     /// in memory because slow clients read them.
     pub client_memory_bytes: usize,
+    /// Maximum number of requests that wait for this. Further ones get status 503.
+    pub max_held_requests: usize,
+    /// Maximum number of calls at the same time on one connection with HTTP/2. With 0, it follows
+    /// from `client_memory_bytes`.
+    pub max_streams: u32,
+    /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
+    pub max_txn_ops: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            max_connections: 50_000,
+            max_connections_per_address: None,
+            max_body_bytes: 3 << 19, // 1.5 MiB, the default of etcd
+            client_memory_bytes: 256 << 20,
+            max_held_requests: 1_000,
+            max_streams: 0,
+            max_txn_ops: 128,
+        }
+    }
+}
+
+/// How long the server waits, and how often it sends signs of life.
+#[derive(Clone, Debug)]
+pub struct Timeouts {
     /// Timeout for receiving the head of a request. The time starts with the first byte of the
     /// request. There is no timeout for the first request of a connection to begin.
     pub header_timeout: Duration,
@@ -55,13 +118,42 @@ pub struct ServeConfig {
     pub write_stall_timeout: Duration,
     /// How long a request waits for a new member to announce its client URLs.
     pub request_timeout: Duration,
-    /// Maximum number of requests that wait for this. Further ones get status 503.
-    pub max_held_requests: usize,
     /// Interval of keep-alive comments in a stream of server-sent events. Must be shorter than the
     /// idle timeout of proxies.
     pub keep_alive: Duration,
     /// How long the server waits for requests in flight when it shuts down.
     pub shutdown_grace: Duration,
+    /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
+    pub ping_interval: Duration,
+    /// The connection is closed if the client sends nothing for this long after a ping. Zero turns pings off.
+    pub ping_timeout: Duration,
+    /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
+    pub watch_progress_interval: Duration,
+    /// It determines the shortest lease, and how long a call with `hasleader` lasts without a leader.
+    pub election_timeout: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Self {
+            header_timeout: Duration::from_secs(10),
+            body_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(300),
+            write_stall_timeout: Duration::from_secs(60),
+            request_timeout: Duration::from_secs(7),
+            keep_alive: Duration::from_secs(15),
+            shutdown_grace: Duration::from_secs(3),
+            ping_interval: Duration::from_hours(2), // the defaults of etcd
+            ping_timeout: Duration::from_secs(20),
+            watch_progress_interval: Duration::from_secs(600),
+            election_timeout: Duration::from_secs(1),
+        }
+    }
+}
+
+/// Which pages may use the API.
+#[derive(Clone, Debug, Default)]
+pub struct Browsers {
     /// Origins (`https://host:port`, or `*`) whose pages may use the API from a browser.
     pub cors: Vec<String>,
     /// Host names that clients may use, besides IP addresses, `localhost` and those in the client
@@ -69,21 +161,44 @@ pub struct ServeConfig {
     pub host_whitelist: Vec<String>,
     /// The client URLs in the configuration of this member.
     pub client_urls: Vec<String>,
-    /// The name and the client URLs that this member announces. It is not healthy while the cluster lists others.
-    pub announcement: Option<(String, Vec<String>)>,
     /// Whether the web page offers to change keys.
     pub web_editing: bool,
+}
+
+/// How clients prove who they are.
+#[derive(Clone, Debug)]
+pub struct Logins {
+    /// Whether the role `guest` gets all rights when authentication is enabled, as in etcd.
+    pub auth_guest: bool,
+    /// How long a token of the v3 API is valid after its last use.
+    pub auth_token_ttl: Duration,
+    /// The keys for signed tokens. Their lifetime replaces `auth_token_ttl`.
+    pub jwt: Option<Arc<Jwt>>,
+    /// Whether a client needs no password if the common name of its certificate is the name of a user.
+    pub certified_users: bool,
+}
+
+impl Default for Logins {
+    fn default() -> Self {
+        Self {
+            auth_guest: false,
+            auth_token_ttl: Duration::from_secs(300),
+            jwt: None,
+            certified_users: false,
+        }
+    }
+}
+
+/// Which APIs are served, and how they behave.
+#[derive(Clone, Debug)]
+pub struct Apis {
     /// Whether reads without `quorum` fail if there is no leader. Otherwise, they return the state of
     /// this member.
     pub strict_reads: bool,
-    /// Whether the role `guest` gets all rights when authentication is enabled, as in etcd.
-    pub auth_guest: bool,
     /// Whether clients can use the keys of the v2 API and the discovery service.
     pub enable_v2: bool,
     /// Serve the v3 API as JSON too.
     pub enable_gateway: bool,
-    /// The member starts with the data of an etcd, whose other members may still serve the clients.
-    pub takes_over: bool,
     /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
     pub report_v3: bool,
     /// Whether this is the edition for etcd 3. It has etcd's version, and etcd's rules for who may read
@@ -93,97 +208,31 @@ pub struct ServeConfig {
     pub slow_call: Option<Duration>,
     /// Whether the v3 API refuses changes of the members like etcd's `--strict-reconfig-check`.
     pub needs_stable_peers: bool,
-    /// How long a token of the v3 API is valid after its last use.
-    pub auth_token_ttl: Duration,
-    /// The keys for signed tokens. Their lifetime replaces `auth_token_ttl`.
-    pub jwt: Option<Arc<Jwt>>,
-    /// Maximum number of calls at the same time on one connection with HTTP/2. With 0, it follows
-    /// from `client_memory_bytes`.
-    pub max_streams: u32,
-    /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
-    pub ping_interval: Duration,
-    /// The connection is closed if the client sends nothing for this long after a ping. Zero turns pings off.
-    pub ping_timeout: Duration,
-    /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
-    pub max_txn_ops: usize,
-    /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
-    pub watch_progress_interval: Duration,
-    /// It determines the shortest lease, and how long a call with `hasleader` lasts without a leader.
-    pub election_timeout: Duration,
-    /// The addresses of the listeners that only serve metrics and health checks.
-    pub metrics_addresses: Vec<SocketAddr>,
-    /// A listener at the address of one of these networks serves only these networks.
-    pub container_bridges: Vec<IpNet>,
-    /// What the status shows of the cluster secret.
-    pub secret_fingerprints: String,
-    /// The addresses of the listeners with TLS that also serve clients without it.
-    pub optional_tls_addresses: Vec<SocketAddr>,
-    /// The ports of the member that use TLS, with their names in the metrics.
-    pub tls_ports: Vec<(&'static str, Arc<TlsPort>)>,
-    /// The certificates for connections to an etcd whose keys this cluster takes over.
-    pub client_tls: TlsFiles,
-    /// Whether a client needs no password if the common name of its certificate is the name of a user.
-    pub certified_users: bool,
-    /// Runtime of the core thread, which runs Raft. If set, this thread also serves connections
-    /// while there are only a few, which saves thread switches.
-    pub core_runtime: Option<Handle>,
-    /// Gets the connections of clients first, if the daemon has found its cluster full.
-    pub diversion: Option<Arc<dyn Diversion>>,
 }
 
-impl ServeConfig {
-    /// The version that clients of the v3 API see.
-    pub(crate) fn v3_version(&self) -> EtcdVersion {
-        if self.is_etcd3 { EtcdVersion::EDITION } else { EtcdVersion::V3 }
-    }
-}
-
-impl Default for ServeConfig {
+impl Default for Apis {
     fn default() -> Self {
         Self {
-            max_connections: 50_000,
-            max_connections_per_address: None,
-            max_body_bytes: 3 << 19, // 1.5 MiB, the default of etcd
-            client_memory_bytes: 256 << 20,
-            header_timeout: Duration::from_secs(10),
-            body_timeout: Duration::from_secs(30),
-            idle_timeout: Duration::from_secs(300),
-            write_stall_timeout: Duration::from_secs(60),
-            request_timeout: Duration::from_secs(7),
-            max_held_requests: 1_000,
-            keep_alive: Duration::from_secs(15),
-            shutdown_grace: Duration::from_secs(3),
-            cors: Vec::new(),
-            host_whitelist: Vec::new(),
-            client_urls: Vec::new(),
-            announcement: None,
-            web_editing: false,
             strict_reads: true,
-            auth_guest: false,
             enable_v2: true,
             enable_gateway: true,
-            takes_over: false,
             report_v3: false,
             is_etcd3: false,
             slow_call: None,
             needs_stable_peers: false,
-            auth_token_ttl: Duration::from_secs(300),
-            jwt: None,
-            max_streams: 0,
-            ping_interval: Duration::from_secs(2 * 3600), // the defaults of etcd
-            ping_timeout: Duration::from_secs(20),
-            max_txn_ops: 128,
-            watch_progress_interval: Duration::from_secs(600),
-            election_timeout: Duration::from_secs(1),
-            metrics_addresses: Vec::new(),
-            container_bridges: Vec::new(),
-            secret_fingerprints: String::new(),
-            optional_tls_addresses: Vec::new(),
-            tls_ports: Vec::new(),
-            client_tls: TlsFiles::default(),
-            certified_users: false,
-            core_runtime: None,
-            diversion: None,
         }
     }
+}
+
+/// What differs between the sockets.
+#[derive(Clone, Debug, Default)]
+pub struct Listeners {
+    /// The addresses of the listeners that only serve metrics and health checks.
+    pub metrics_addresses: Vec<SocketAddr>,
+    /// A listener at the address of one of these networks serves only these networks.
+    pub container_bridges: Vec<IpNet>,
+    /// The addresses of the listeners with TLS that also serve clients without it.
+    pub optional_tls_addresses: Vec<SocketAddr>,
+    /// The ports of the member that use TLS, with their names in the metrics.
+    pub tls_ports: Vec<(&'static str, Arc<TlsPort>)>,
 }

@@ -53,10 +53,11 @@ pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
     let status = app.member.status();
     let mut members = status.members_for_clients(&app.member.summary());
     if let Some(origin) = origin {
-        let is_silent = |id| status.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
+        let is_silent =
+            |id| status.condition.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
         let machine = Machine {
             own: status.id,
-            urls: &app.config.client_urls,
+            urls: &app.config.browsers.client_urls,
             has_address: crate::net::tcp::has_address,
         };
         machine.replace_loopback_urls(&mut members, origin, is_silent);

@@ -37,8 +37,8 @@ pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> V
     let outdated = "the cluster does not list the present name and client URLs of this member yet";
     let lag = if status.healthy { is_listed_wrongly(app, status).then_some(outdated) } else { Some(behind) };
     let has_started = status.id != 0;
-    let is_stalled = status.disk == DiskHealth::Stalled;
-    let has_leader = status.leader != 0;
+    let is_stalled = status.condition.disk == DiskHealth::Stalled;
+    let has_leader = status.condition.leader != 0;
     let stall = app.member.describe_stall();
     let is_core_stalled = stall.is_some();
     vec![
@@ -84,5 +84,5 @@ pub(crate) fn needs_cluster(check: &str) -> bool {
 
 /// Returns etcd's name for the Raft state of the member.
 pub(crate) fn state(status: &Status) -> &'static str {
-    if status.leader != 0 && status.leader == status.id { "StateLeader" } else { "StateFollower" }
+    if status.is_leader() { "StateLeader" } else { "StateFollower" }
 }

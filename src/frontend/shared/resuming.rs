@@ -44,7 +44,7 @@ pub(crate) fn has_agent(headers: &HeaderMap, names: &[&str]) -> bool {
 
 /// How long a member is cut off before it ends a stream. This paces clients that come back to it.
 fn delay(app: &App) -> Duration {
-    app.config.election_timeout / 2
+    app.config.timeouts.election_timeout / 2
 }
 
 /// Waits until a stream should end.
@@ -70,10 +70,10 @@ pub(crate) async fn cut_off_with_back_off(app: &App, connection: &ConnectionStat
 pub(crate) async fn await_revision(app: &App, seen: i64) {
     let caught_up = async {
         while app.member.summary().revision < seen && !app.member.status().healthy {
-            tokio::time::sleep(app.config.election_timeout / 10).await;
+            tokio::time::sleep(app.config.timeouts.election_timeout / 10).await;
         }
     };
-    _ = tokio::time::timeout(app.config.election_timeout * 3, caught_up).await;
+    _ = tokio::time::timeout(app.config.timeouts.election_timeout * 3, caught_up).await;
 }
 
 #[cfg(test)]

@@ -122,7 +122,8 @@ async fn serve(
             out.put_slice(format!("{{\"enabled\":{enabled}}}\n").as_bytes());
         }
         (AuthRoute::Enable, _) => {
-            let guest = if app.config.auth_guest { Permissions::all() } else { Permissions::default() };
+            let guest =
+                if app.config.logins.auth_guest { Permissions::all() } else { Permissions::default() };
             change(app, caller, |auth| auth.enable(guest.clone())).await?;
             tracing::warn!(
                 "authentication was enabled. Without TLS, everybody who can listen to the network can read the passwords"

@@ -85,7 +85,7 @@ fn base_url(app: &App, request: &Request<Incoming>, connection: &ConnectionState
         let is_forwarded = request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
         let is_advertised = [format!("https://{host}"), format!("https://{host}:443")]
             .iter()
-            .any(|url| app.config.client_urls.contains(url));
+            .any(|url| app.config.browsers.client_urls.contains(url));
         let scheme =
             if connection.is_encrypted() || is_forwarded || is_advertised { "https" } else { "http" };
         return Some(format!("{scheme}://{host}"));

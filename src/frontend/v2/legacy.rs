@@ -27,7 +27,7 @@ const ACTIVE_SIZE_MIN: f64 = 3.0;
 /// Responds to `/v2/leader` with the leader's peer URL.
 pub(crate) fn leader(app: &App) -> Response {
     let summary = app.member.summary();
-    let leader = summary.members.get(&app.member.status().leader);
+    let leader = summary.members.get(&app.member.status().condition.leader);
     match leader.and_then(|member| member.peer_urls.first()) {
         Some(url) => response::text(StatusCode::OK, url.clone()),
         None => reply::error(&StoreError::new(ErrorCode::LeaderElect, "", summary.index)),
@@ -39,7 +39,7 @@ pub(crate) async fn handle(app: &App, route: AdminRoute, request: &mut Request<I
     match route {
         AdminRoute::Config => response::json(StatusCode::OK, config_json(&app.member)),
         AdminRoute::ChangeConfig => {
-            let body = request_body::read(app, request, app.config.max_body_bytes).await;
+            let body = request_body::read(app, request, app.config.limits.max_body_bytes).await;
             match body.ok().and_then(|body| serde_json::from_slice::<ConfigBody>(&body).ok()) {
                 Some(config) => change_config(app, &config).await,
                 None => response::closing(response::message(StatusCode::BAD_REQUEST, "Invalid json body")),
@@ -103,7 +103,7 @@ pub fn config_json(member: &Handle) -> Bytes {
 /// `null` if there is no such machine.
 pub fn machines_json(member: &Handle, name: Option<&[u8]>) -> Bytes {
     let summary = member.summary();
-    let leader = member.status().leader;
+    let leader = member.status().condition.leader;
     let mut out = BytesMut::new();
     if let Some(name) = name {
         match summary.members.values().find(|member| member.name.as_bytes() == name) {
@@ -150,7 +150,7 @@ async fn remove_machine(member: &Handle, name: &[u8]) -> Result<Bytes, (StatusCo
         return Ok(Bytes::new());
     };
     match member.change_members(MemberChange::Remove { id: removed.id }).await {
-        Ok(_) => Ok(uvarint(member.status().commit)),
+        Ok(_) => Ok(uvarint(member.status().condition.committed)),
         Err(error) => {
             let (status, text) =
                 members::describe_error(&error, &Method::DELETE, &format!("{:x}", removed.id));

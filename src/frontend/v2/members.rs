@@ -84,7 +84,7 @@ fn list(app: &App, origin: Option<&Origin>) -> Response {
 }
 
 fn leader(app: &App) -> Response {
-    match app.member.summary().members.get(&app.member.status().leader) {
+    match app.member.summary().members.get(&app.member.status().condition.leader) {
         Some(member) => single_member(StatusCode::OK, member),
         None => response::message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
     }

@@ -11,6 +11,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::state;
 use crate::frontend::shared::statistics::counters::{Counters, Operation};
 use crate::member::{Appends, Latency, PeerTraffic};
+use crate::text::go;
 use bytes::{BufMut, BytesMut};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
@@ -46,9 +47,10 @@ pub(crate) fn member(app: &App) -> Response {
     json::string(&mut out, status.name.as_bytes());
     _ = write!(out, ",\"id\":\"{:x}\",\"state\":\"{}\",\"startTime\":\"", status.id, state(&status));
     time::rfc3339(&mut out, app.started);
-    let leader = if status.leader == 0 { String::new() } else { format!("{:x}", status.leader) };
+    let leader =
+        if status.condition.leader == 0 { String::new() } else { format!("{:x}", status.condition.leader) };
     _ = write!(out, "\",\"leaderInfo\":{{\"leader\":\"{leader}\",\"uptime\":\"");
-    time::duration(&mut out, status.leader_uptime);
+    out.put_slice(go::duration(status.leader_uptime).as_bytes());
     out.put_slice(b"\",\"startTime\":\"");
     let leader_since = SystemTime::now().checked_sub(status.leader_uptime);
     time::rfc3339(&mut out, leader_since.unwrap_or(SystemTime::UNIX_EPOCH));

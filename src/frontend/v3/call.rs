@@ -57,7 +57,7 @@ impl Call {
     /// Maximum size of the keys and values in one response, in bytes. A response must fit into the
     /// memory for clients, also as JSON, and gRPC clients accept at most 2 GiB.
     pub(super) fn response_bytes_max(&self) -> usize {
-        (self.app.config.client_memory_bytes / 2).min(i32::MAX as usize)
+        (self.app.config.limits.client_memory_bytes / 2).min(i32::MAX as usize)
     }
 
     /// Like [`Self::response_bytes_max`], after a write. Other writes may have added keys since its size was checked.

@@ -80,7 +80,7 @@ impl InProcess {
         let (member, is_linearizable) = (&self.app.member, !request.serializable);
         // A limit must refuse the read before it costs a round, and a round may be slow.
         let is_observed = || {
-            self.app.config.slow_call.is_some()
+            self.app.config.apis.slow_call.is_some()
                 || member.summary_with_rates().is_some_and(|it| is_limited(&it))
         };
         if !is_plain(request)
@@ -171,11 +171,11 @@ impl KvRequest for pb::TxnRequest {
 
     fn is_light(&self, config: &ServeConfig) -> bool {
         validate::total_ops(self) <= kv::SMALL_TXN_OPS
-            && validate::txn(self, config.max_txn_ops).is_ok_and(is_light)
+            && validate::txn(self, config.limits.max_txn_ops).is_ok_and(is_light)
     }
 
     async fn serve(self, call: Call) -> Result<Encoded> {
-        validate::decoded_txn(&self, call.app.config.max_txn_ops)?;
+        validate::decoded_txn(&self, call.app.config.limits.max_txn_ops)?;
         kv::txn(call, self).await
     }
 }

@@ -69,7 +69,7 @@ impl Interruptions {
 
     /// Waits for a reason to end the call.
     pub(super) async fn wait(self, app: &App, connection: &ConnectionState) -> Interruption {
-        let leaderless = app.config.election_timeout * LEADERLESS_TIMEOUTS;
+        let leaderless = app.config.timeouts.election_timeout * LEADERLESS_TIMEOUTS;
         let cut_off = async {
             if self.is_watch {
                 resuming::cut_off_with_back_off(app, connection).await;
@@ -100,7 +100,7 @@ impl Interruptions {
 async fn leader_lost(app: &App) {
     let mut timeouts = 0;
     while timeouts < LEADERLESS_TIMEOUTS {
-        tokio::time::sleep(app.config.election_timeout).await;
-        timeouts = if app.member.status().leader == 0 { timeouts + 1 } else { 0 };
+        tokio::time::sleep(app.config.timeouts.election_timeout).await;
+        timeouts = if app.member.status().condition.leader == 0 { timeouts + 1 } else { 0 };
     }
 }

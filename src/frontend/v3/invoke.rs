@@ -117,7 +117,9 @@ async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
     // A watch often arrives during an election, because its last member was the leader. etcd's Go client would
     // give it up after "no leader". So it gets the time that an open watch has.
     let awaits_election = method.path == WATCH;
-    if needs_leader && (app.member.is_cut_off() || (app.member.status().leader == 0 && !awaits_election)) {
+    if needs_leader
+        && (app.member.is_cut_off() || (app.member.status().condition.leader == 0 && !awaits_election))
+    {
         return Err(BackendError::NoLeader.into());
     }
     Ok(())

@@ -146,7 +146,7 @@ fn counted_unary<F: Future<Output = Result<Encoded>> + Send + 'static>(
     input: Messages<Bytes>,
     service: fn(Call, TxnRequest) -> F,
 ) -> Messages<Encoded> {
-    let ops_max = call.app.config.max_txn_ops;
+    let ops_max = call.app.config.limits.max_txn_ops;
     let check = move |request: Bytes| validate::encoded_txn(&request, ops_max).map(|()| request);
     unary(call, input.map(move |request| request.and_then(check)).boxed(), service)
 }

@@ -19,11 +19,15 @@ const NESTED_OPS_FACTOR: usize = 64;
 
 /// Maximum size of any request, in bytes. As in etcd, it is a little above the maximum of a write.
 pub(super) fn message_bytes_max(config: &ServeConfig) -> usize {
-    config.max_body_bytes + 512 * 1024
+    config.limits.max_body_bytes + 512 * 1024
 }
 
 pub(super) fn write_size(request: &impl prost::Message, config: &ServeConfig) -> Result<()> {
-    if request.encoded_len() > config.max_body_bytes { Err(error::of_store(Error::TooLarge)) } else { Ok(()) }
+    if request.encoded_len() > config.limits.max_body_bytes {
+        Err(error::of_store(Error::TooLarge))
+    } else {
+        Ok(())
+    }
 }
 
 /// Counts the operations of a transaction on all levels, before decoding allocates them.

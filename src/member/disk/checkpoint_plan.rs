@@ -306,7 +306,7 @@ mod tests {
         }
         plan.on_write(600 * MIB);
         assert_eq!(
-            plan.begin_for_size(&state(900), 1000 * MIB, u64::MAX, Duration::from_secs(900)),
+            plan.begin_for_size(&state(900), 1000 * MIB, u64::MAX, Duration::from_mins(15)),
             Some(CheckpointPriority::Gentle)
         );
         plan.on_write(301 * MIB);

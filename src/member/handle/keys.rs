@@ -207,6 +207,6 @@ impl Handle {
 
     /// Opens a stream for v3 watches.
     pub fn watch_v3(&self) -> WatchStream {
-        self.running().map(|running| running.watches.ranges.open()).unwrap_or_default()
+        self.running().map_or_default(|running| running.watches.ranges.open())
     }
 }

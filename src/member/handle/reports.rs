@@ -2,14 +2,14 @@
 
 use super::Handle;
 use crate::auth::Auth;
+use crate::history::HistoryId;
 use crate::member::error::BackendError;
 use crate::member::metrics::Metrics;
 use crate::member::stall::Thread;
 use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
 use crate::member::status::{Alarm, Status, Traffic};
 use crate::member::view::{ClockReading, Summary};
-use crate::net::bootstrap::Bootstrap;
-use crate::replica::{Condition, Lineage};
+use crate::replica::Lineage;
 use crate::store::ClusterTime;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,28 +19,27 @@ use std::time::SystemTime;
 impl Handle {
     /// Returns statistics of the state that this member has applied.
     pub fn summary(&self) -> Arc<Summary> {
-        self.running().map(|running| running.published.summary()).unwrap_or_default()
+        self.running().map_or_default(|running| running.published.summary())
     }
 
     /// Returns what tells the history of the applied state from others.
     pub fn lineage(&self) -> Lineage {
-        self.running().map(|running| running.published.lineage()).unwrap_or_default()
+        self.running().map_or_default(|running| running.published.lineage())
     }
 
     /// Returns the bootstrap and the recoveries of the applied state, oldest first.
     pub(crate) fn foundings(&self) -> Arc<Vec<crate::replica::Founding>> {
-        self.running().map(|running| running.published.foundings()).unwrap_or_default()
+        self.running().map_or_default(|running| running.published.foundings())
     }
 
     /// Returns the random values of the cluster, or `None` if the applied state has none yet.
-    pub(crate) fn bootstrap(&self) -> Option<Bootstrap> {
-        let foundings = self.foundings();
-        Some(Bootstrap { id: foundings.first()?.value, latest: foundings.last()?.value })
+    pub(crate) fn history_id(&self) -> Option<HistoryId> {
+        HistoryId::of_foundings(&self.foundings())
     }
 
     /// Returns the ids that an operator or a recovery has removed.
     pub(crate) fn removed_members(&self) -> Arc<BTreeSet<u64>> {
-        self.running().map(|running| running.published.removed_members()).unwrap_or_default()
+        self.running().map_or_default(|running| running.published.removed_members())
     }
 
     /// Like [`Self::summary`], but only if some user has a rate.
@@ -70,15 +69,8 @@ impl Handle {
 
     /// Returns the member's view of the cluster.
     pub fn status(&self) -> Status {
-        self.status_and_condition().0
-    }
-
-    /// Returns the status, and the report of the core from which it was made. [`Status`] is released, so only that
-    /// report gets new fields.
-    pub(crate) fn status_and_condition(&self) -> (Status, Condition) {
         let Ok(running) = self.running() else {
-            let status = Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
-            return (status, Condition::default());
+            return Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
         };
         let known = running.status.load();
         let now = if self.is_stalled() { known.condition.outdated() } else { known.condition.clone() };
@@ -91,20 +83,11 @@ impl Handle {
             name: known.name.to_string(),
             start_phase: String::new(),
             cluster_id: known.cluster_id,
-            leader: now.leader,
             leader_uptime: known.leader_since.elapsed(),
             leader_contact: running.clock.since_leader_contact(),
-            can_stop: now.can_stop,
-            reserve: now.reserve,
-            outlook: now.outlook.clone(),
-            is_on_probation: now.is_on_probation,
             has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
             awaited_voters: Vec::new(),
-            disk: now.disk,
             core_delay: running.clock.since_progress(),
-            term: now.term,
-            commit: now.committed,
-            applied: now.applied,
             expired: known.expired,
             // After a stall, clients are sent away until the next turn of the driver.
             healthy: now.healthy
@@ -114,11 +97,12 @@ impl Handle {
             alarms: alarms.collect(),
             raised,
             free_disk_bytes: running.space.free_bytes(),
+            condition: now,
         };
         if may_lack_quorum(&status) {
             status.awaited_voters.clone_from(&running.alarms.lost_quorum.load().awaited_voters);
         }
-        (status, now)
+        status
     }
 
     /// Says which thread has stalled, if one has.
@@ -192,7 +176,7 @@ impl Handle {
 
     /// Returns statistics of the messages exchanged with the other members.
     pub fn traffic(&self) -> Traffic {
-        self.running().map(|running| running.peers.traffic()).unwrap_or_default()
+        self.running().map_or_default(|running| running.peers.traffic())
     }
 
     /// The number of v2 watches that exist.
@@ -233,5 +217,5 @@ impl Handle {
 
 /// Whether the last survey without a leader still describes the cluster.
 fn may_lack_quorum(status: &Status) -> bool {
-    status.reserve.is_none() && !status.healthy
+    status.condition.reserve.is_none() && !status.healthy
 }

@@ -167,7 +167,7 @@ impl Peers {
 
     pub(crate) fn traffic(&self) -> Traffic {
         let transport = self.transport.load();
-        let stats = transport.as_ref().map(|transport| transport.peer_stats()).unwrap_or_default();
+        let stats = transport.as_ref().map_or_default(|transport| transport.peer_stats());
         Traffic {
             peers: stats.into_iter().map(|(id, stats)| (id, traffic_of(&stats))).collect(),
             received: self.received.appends(),
@@ -191,7 +191,7 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
         connected: stats.connected_since.is_some(),
         last_error: stats.last_error.clone(),
         is_calling: stats.inbound,
-        connected_for: stats.active_since.map(|since| since.elapsed()).unwrap_or_default(),
+        connected_for: stats.active_since.map_or_default(|since| since.elapsed()),
         receipts: count,
         latency: Latency { last, mean, deviation, min, max },
         round_trips: DurationCounts { buckets: buckets.to_vec(), sum },

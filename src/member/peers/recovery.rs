@@ -43,7 +43,7 @@ pub(super) fn give_way(replica: &Replica, context: &DriverContext) -> ServerErro
 impl Superseded {
     /// Says what has happened, and how the machine gets into the recovered cluster.
     pub(crate) fn describe(&self, audience: Audience) -> String {
-        let loss = self.loss().map(|loss| format!(" This data directory {loss}.")).unwrap_or_default();
+        let loss = self.loss().map_or_default(|loss| format!(" This data directory {loss}."));
         let remedy = if self.heals {
             "With its token, or its list and secret, the next start moves the data aside and joins".to_owned()
         } else {

@@ -132,7 +132,7 @@ impl Config {
                 .choose(of_etcd.to_owned(), format!("set only one of {listed}, {discovery} and {srv}")));
         }
         if let Some(domain) = &self.discovery_srv {
-            let suffix = self.discovery_srv_name.as_ref().map(|name| format!("-{name}")).unwrap_or_default();
+            let suffix = self.discovery_srv_name.as_ref().map_or_default(|name| format!("-{name}"));
             let state = self.initial_cluster_state;
             return Ok(Bootstrap::Dns { domain: domain.clone(), suffix, state, token });
         }

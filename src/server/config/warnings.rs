@@ -81,7 +81,7 @@ fn cors_warning(setting: &str, value: &str) -> Option<String> {
             ));
         }
         Some(url) => {
-            let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+            let port = url.port().map_or_default(|port| format!(":{port}"));
             let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
             (origin != value).then(|| format!("write {origin}"))?
         }

@@ -67,7 +67,7 @@ async fn stop_if_copied(
 ) {
     let (id, summary) = (handle.status().id, handle.summary());
     let own = summary.members.get(&id).filter(|_| summary.members.len() > 1);
-    let mut urls = own.map(|own| own.peer_urls.clone()).unwrap_or_default();
+    let mut urls = own.map_or_default(|own| own.peer_urls.clone());
     loop {
         if let Some(url) = peers.find_copy(&urls).await {
             let _ = driver.send(DriverInput::Copied(StartError::Copied { id, url }.message(audience))).await;
@@ -91,7 +91,7 @@ async fn ask_discovery_service(service: DiscoveryService, config: &Config, handl
     loop {
         sleep(DISCOVERY_INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
-        if status.leader != 0 {
+        if status.condition.leader != 0 {
             continue;
         }
         let has_moved = summary.members.get(&status.id).is_some_and(|own| own.peer_urls != request.peer_urls);

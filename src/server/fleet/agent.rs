@@ -301,16 +301,18 @@ impl Agent {
         let checked = summary
             .healing_settings()
             .check_token_suffices(summary.auth.enabled, self.client.checks_certificates);
-        let answers = |id| status.outlook.as_ref().is_none_or(|outlook| outlook.silence_of(id).is_zero());
-        let followers = (status.leader == status.id && summary.healing_settings().is_on).then(|| {
-            let followers = summary.members.values().filter(|member| answers(member.id));
-            followers.flat_map(|member| member.peer_urls.clone()).collect()
-        });
+        let answers =
+            |id| status.condition.outlook.as_ref().is_none_or(|outlook| outlook.silence_of(id).is_zero());
+        let followers =
+            (status.condition.leader == status.id && summary.healing_settings().is_on).then(|| {
+                let followers = summary.members.values().filter(|member| answers(member.id));
+                followers.flat_map(|member| member.peer_urls.clone()).collect()
+            });
         Event::Woke(Some(OwnState {
             lineage: handle.lineage(),
             followers,
             leader_contact: status.leader_contact,
-            is_on_probation: status.is_on_probation,
+            is_on_probation: status.condition.is_on_probation,
             peer_urls: summary.members.values().flat_map(|member| member.peer_urls.clone()).collect(),
             trusts_token: checked != Err(ChangeError::NotCertified),
         }))
@@ -319,7 +321,7 @@ impl Agent {
     fn introduce(&self, host: Host<'_>, members: BTreeMap<u64, MemberInfo>) -> Event {
         if let Host::Member { handle, introduced } = host {
             let own = members.get(&handle.status().id);
-            introduced.send_replace(own.map(|own| own.peer_urls.clone()).unwrap_or_default());
+            introduced.send_replace(own.map_or_default(|own| own.peer_urls.clone()));
             // After a failure, the next round tries again.
             _ = handle.introduce(members);
         }

@@ -47,7 +47,7 @@ pub(crate) async fn depart(
 
 /// A member that has just joined knows its leader before the first heartbeat, which is its first contact.
 fn has_leader(status: &Status, silence_max: Duration) -> bool {
-    status.leader_contact.map_or(status.leader != 0, |age| age < silence_max)
+    status.leader_contact.map_or(status.condition.leader != 0, |age| age < silence_max)
 }
 
 async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'static str> {

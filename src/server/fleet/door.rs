@@ -173,9 +173,9 @@ impl Doorway {
             enabled_version: summary.enabled_version.max(BASELINE_VERSION),
             has_users: summary.auth.enabled,
             applied: summary.raft_index,
-            outlook: status.outlook.as_deref(),
+            outlook: status.condition.outlook.as_deref(),
             is_current: status.healthy,
-            is_unfit: status.is_on_probation || status.alarms.contains(&Alarm::DiskFull),
+            is_unfit: status.condition.is_on_probation || status.alarms.contains(&Alarm::DiskFull),
             is_split: status.alarms.contains(&Alarm::Split),
             is_certified,
         })

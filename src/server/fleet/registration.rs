@@ -32,7 +32,7 @@ pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
         sleep(INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
         let healing = summary.healing_settings();
-        if status.leader != status.id || !healing.is_on {
+        if status.condition.leader != status.id || !healing.is_on {
             checked = None;
             handle.set_token_lost(false);
             continue;

@@ -28,7 +28,9 @@ pub(super) fn readiness_of(
 ) -> Readiness {
     let start = MemberStart {
         has_data: summary.raft_index > 0,
-        has_met_cluster: status.leader != 0 || status.leader_contact.is_some() || machine.has_seen_quorum(),
+        has_met_cluster: status.condition.leader != 0
+            || status.leader_contact.is_some()
+            || machine.has_seen_quorum(),
         is_announced,
         is_on_probation: status.probation(summary).is_some(),
     };
@@ -158,7 +160,7 @@ pub(super) fn describe(status: &Status, summary: &Summary, traffic: &Traffic) ->
     };
     let mut missing: Vec<_> = others.filter(|member| !is_connected(member.id)).map(name).collect();
     missing.sort_unstable();
-    let mut text = match summary.members.get(&status.leader) {
+    let mut text = match summary.members.get(&status.condition.leader) {
         Some(leader) if leader.id == status.id => "this member is the leader".to_owned(),
         Some(leader) => format!("the leader is {}", name(leader)),
         None => "waiting for a leader".to_owned(),
@@ -166,7 +168,7 @@ pub(super) fn describe(status: &Status, summary: &Summary, traffic: &Traffic) ->
     if !missing.is_empty() {
         let _ = write!(text, "; no connection to {}", missing.join(", "));
     }
-    if let Some(reason) = status.probation(summary).filter(|_| status.leader != 0) {
+    if let Some(reason) = status.probation(summary).filter(|_| status.condition.leader != 0) {
         let _ = write!(text, "; {reason}");
     }
     if !status.alarms.is_empty() {
@@ -281,7 +283,7 @@ mod tests {
         for id in [2, 3] {
             traffic.peers.insert(id, PeerTraffic { connected: true, ..PeerTraffic::default() });
         }
-        status.leader = 2;
+        status.condition.leader = 2;
         status.alarms.push(Alarm::NoSpace);
         assert_eq!(describe(&status, &summary, &traffic), "the leader is n2; alarms: NOSPACE");
     }

@@ -118,5 +118,5 @@ pub(crate) fn way_back(data_dir: &Path) -> String {
         )
     };
     let asides = storage::before_recoveries(data_dir);
-    asides.iter().find(|aside| storage::has_member(aside)).map(describe).unwrap_or_default()
+    asides.iter().find(|aside| storage::has_member(aside)).map_or_default(describe)
 }

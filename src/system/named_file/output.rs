@@ -1,12 +1,12 @@
 //! Writes a file so that its name never shows a part of it.
 
 use super::target::{Target, directory_of, open_descriptor, open_stream, resolve};
-use crate::system::{create_unnamed, link_unnamed, sync_file_system};
+use crate::system::sync_file_system;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Seek as _, Write};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
@@ -40,8 +40,7 @@ pub(crate) struct OutputFile {
 struct Pending {
     path: PathBuf,
     if_exists: IfExists,
-    /// `None` while the file has no name. The kernel then removes it even if this process is killed.
-    temporary: Option<TempPath>,
+    temporary: TempPath,
 }
 
 impl OutputFile {
@@ -82,22 +81,12 @@ impl OutputFile {
             file.sync_all()?;
         }
         let Some(Pending { path, if_exists, temporary }) = pending else { return Ok(()) };
-
-        // A link cannot replace a file, so an unnamed file needs a temporary name too.
-        let directory = directory_of(&path);
-        let temporary = if let Some(named) = temporary {
-            named
-        } else {
-            let named = temporary_names().make_in(directory, |name| link_unnamed(&file, name))?;
-            file.sync_all()?;
-            named.into_temp_path()
-        };
         match if_exists {
             IfExists::Replace => temporary.persist(&path)?,
             IfExists::Fail => rename_to_free_name(temporary, &path)?,
         }
 
-        match File::open(directory) {
+        match File::open(directory_of(&path)) {
             // The user may write to this directory, but not read it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => sync_file_system(&file),
             directory => match directory?.sync_all() {
@@ -127,22 +116,11 @@ impl Write for OutputFile {
     }
 }
 
-fn temporary_names() -> tempfile::Builder<'static, 'static> {
+fn create_temporary(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
+    let open = |name: &Path| OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(name);
+    // Unlike `tempfile_in`, this does not put the temporary name into the error.
     let mut names = tempfile::Builder::new();
-    names.prefix(TEMPORARY_PREFIX).suffix(TEMPORARY_SUFFIX);
-    names
-}
-
-/// Some file systems, such as NFS, have no unnamed files.
-fn create_temporary(directory: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
-    if let Ok(file) = create_unnamed(directory, mode) {
-        return Ok((file, None));
-    }
-    // The error of `tempfile` would name the temporary file.
-    directory.metadata()?;
-    let named = temporary_names().permissions(Permissions::from_mode(mode)).tempfile_in(directory)?;
-    let (file, name) = named.into_parts();
-    Ok((file, Some(name)))
+    Ok(names.prefix(TEMPORARY_PREFIX).suffix(TEMPORARY_SUFFIX).make_in(directory, open)?.into_parts())
 }
 
 fn rename_to_free_name(temporary: TempPath, path: &Path) -> io::Result<()> {

@@ -120,22 +120,18 @@ fn stdout() -> io::Result<File> {
     Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
 }
 
-/// A copy of the descriptor shares its offset, and needs no permission to open the file.
+/// Standard output and error are copied, so they need no permission to open their file.
 pub(super) fn open_descriptor(number: i32, path: &Path) -> io::Result<File> {
     let file = match number {
         1 => stdout()?,
         2 => io::stderr().as_fd().try_clone_to_owned()?.into(),
-        _ if is_own_descriptor(number) => return Err(Errno::BADF.into()),
-        _ => match crate::system::duplicate_descriptor(number) {
-            Ok(copy) => copy.into(),
-            // The link has the access mode of its descriptor.
-            Err(_) if path.symlink_metadata()?.mode() & OWNER_WRITES == 0 => {
-                return Err(Errno::BADF.into());
-            }
-            Err(_) => return open_stream(path),
-        },
+        // The link has the access mode of its descriptor.
+        _ if is_own_descriptor(number) || path.symlink_metadata()?.mode() & OWNER_WRITES == 0 => {
+            return Err(Errno::BADF.into());
+        }
+        _ => return open_stream(path),
     };
-    if matches!(number, 1 | 2) && was_closed(&file)? {
+    if was_closed(&file)? {
         return Err(io::Error::other("the descriptor is closed; to discard the data, name /dev/null"));
     }
     unless_terminal(file)

@@ -173,7 +173,7 @@ impl Follower {
                 self.end_run();
             }
         } else if self.failures >= members {
-            let is_final = error.is_final() || (error.is_tls_mistake() && !self.was_served);
+            let is_final = error.is_final() || (error.is_tls_mistake && !self.was_served);
             if is_final && self.gone_since.is_none() {
                 return Err(error.into());
             }

@@ -24,9 +24,8 @@ impl Authority {
     /// key, so that authorities of several clusters can be in one file.
     pub(super) fn new(title: &str, key: KeyPair) -> Result<Self, CertError> {
         // The first byte is the same for all keys.
-        let id: Vec<_> =
-            key.public_key_raw().iter().skip(1).take(4).map(|byte| format!("{byte:02x}")).collect();
-        let mut params = params(&format!("{title} {}", id.concat()), AUTHORITY_VALIDITY, rand::random());
+        let id = hex::encode(&key.public_key_raw()[1..5]);
+        let mut params = params(&format!("{title} {id}"), AUTHORITY_VALIDITY, rand::random());
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(Self { issuer: CertifiedIssuer::self_signed(params, key)? })

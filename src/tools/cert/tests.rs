@@ -39,7 +39,7 @@ struct Connection<'a> {
 impl Connection<'_> {
     /// Completes the handshake. Both sides check the other one.
     fn connect(&self) -> Result<(), rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::tls::provider());
         let file = |dir: &Path, extension| dir.join(self.authority).with_extension(extension);
         let list = CertificateRevocationListDer::from(fs::read(file(self.server.0, "crl")).unwrap());
         let verifier =

@@ -3,6 +3,8 @@
 //! It may show too little: with `hidepid`, it omits the processes that the caller may not trace, even those of the
 //! same user. It may also belong to an outer PID namespace, where each process has another ID.
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use std::fs;
 
 /// The number of a process in `/proc`. System calls need [`Entry::pid`] instead.
@@ -53,30 +55,24 @@ impl Table {
 
     /// Returns `None` if the process is gone, hidden, or outside the namespace of this one.
     pub(super) fn entry(&self, id: Id) -> Option<Entry> {
-        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        // The name of the program is in parentheses, and may contain anything.
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
-        let fields: Vec<&str> = fields.split(' ').collect();
-        // With the numbers of proc(5).
-        let field = |number: usize| fields.get(number - 3).copied();
+        let stat = Stat::from_file(format!("/proc/{id}/stat")).ok()?;
         let inner = |name| status_numbers(id, name)?.get(self.depth).copied();
         let (pid, group, session) = if self.has_own_ids() {
-            (id, field(5)?.parse().ok()?, field(6)?.parse().ok()?)
+            (id, stat.pgrp, stat.session)
         } else {
             (inner("NSpid:")?, inner("NSpgid:")?, inner("NSsid:")?)
         };
         Some(Entry {
             id,
-            parent: field(4)?.parse().ok()?,
-            name: name.to_owned(),
+            parent: stat.ppid,
+            name: stat.comm,
             // A process whose first thread has ended looks like a zombie, although its other threads run.
-            has_ended: field(3)? == "Z" && field(20)? == "1",
+            has_ended: stat.state == 'Z' && stat.num_threads == 1,
             pid,
             group,
             session,
-            start_time: field(22)?.parse().ok()?,
-            handled_signals: field(34)?.parse().ok()?,
+            start_time: stat.starttime,
+            handled_signals: stat.sigcatch,
         })
     }
 }
@@ -95,6 +91,7 @@ pub(super) fn pid_max() -> i32 {
     text.trim().parse().unwrap_or(PID_LIMIT)
 }
 
+/// The parser of `procfs` refuses the whole file if the name of the process is not UTF-8, and a job chooses that name.
 fn status_numbers(id: Id, name: &str) -> Option<Vec<i32>> {
     let status = fs::read(format!("/proc/{id}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);

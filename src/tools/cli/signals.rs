@@ -1,6 +1,8 @@
 //! The signals that end this process or are passed on to its command.
 
 use super::failure::Failure;
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use rustix::process::Signal;
 use std::future::poll_fn;
 use std::io;
@@ -47,11 +49,6 @@ pub(super) fn is_in_mask(signal: Signal, mask: u64) -> bool {
     mask & (1 << (signal.as_raw() - 1)) != 0
 }
 
-fn ignored_mask() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?.trim(), 16).ok()
-}
-
 pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
 impl Signals {
@@ -71,7 +68,8 @@ impl Signals {
     }
 
     pub(super) fn unless_ignored(names: impl Iterator<Item = Signal>) -> io::Result<Self> {
-        let (mut signals, ignored) = (Self(Vec::new()), ignored_mask().unwrap_or(0));
+        let (mut signals, ignored) =
+            (Self(Vec::new()), Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.sigignore));
         signals.listen(names.filter(|name| !is_in_mask(*name, ignored)))?;
         Ok(signals)
     }

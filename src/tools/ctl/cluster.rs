@@ -6,6 +6,7 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
+use crate::history::HistoryId;
 use crate::net::target_member::{Addressee, Way};
 use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::v2_client::{self, GetOptions};
@@ -57,8 +58,8 @@ impl Cluster {
     }
 
     /// The bootstrap of the cluster in use, if it has shown one.
-    pub(super) fn bootstrap(&self) -> Option<u64> {
-        self.client.members.endpoints.bootstrap()
+    pub(super) fn history_id(&self) -> Option<HistoryId> {
+        self.client.members.endpoints.history_id()
     }
 
     /// Waits for a member, and returns the connection in use.
@@ -243,7 +244,9 @@ fn client_settings(settings: &Settings, follows_members: bool) -> v3_client::Set
 fn last_failure(mut failures: Failures) -> Error {
     match failures.pop() {
         Some((_, Failure::Settings(reason))) => Error::bad_args(reason),
-        Some((_, Failure::NotSent(unreachable))) => Error::new(FAILED, unreachable.0),
+        Some((_, Failure::NotSent(unreachable))) => {
+            Error { cause: unreachable.cause, ..Error::new(FAILED, unreachable.text) }
+        }
         Some((_, Failure::Login(status) | Failure::Sent(status))) => status.into(),
         None => late(),
     }

@@ -1,6 +1,7 @@
 //! A failed command: its exit code and its message.
 
 use crate::tools::cli::failure::Failure;
+use crate::v3_client::Cause;
 use std::fmt::Display;
 use tonic::{Code, Status};
 
@@ -21,11 +22,12 @@ pub(super) struct Error {
     pub(super) exit_code: u8,
     /// Follows `Error: `. If it is empty, nothing is printed.
     pub(super) text: String,
+    pub(super) cause: Cause,
 }
 
 impl Error {
     pub(super) fn new(exit_code: u8, text: impl Display) -> Self {
-        Self { exit_code, text: text.to_string() }
+        Self { exit_code, text: text.to_string(), cause: Cause::Other }
     }
 
     pub(super) fn bad_args(text: impl Display) -> Self {

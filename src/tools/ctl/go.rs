@@ -1,50 +1,8 @@
 //! The text formats of Go that scripts know from etcd's tool.
 
-use std::fmt::Write as _;
+use crate::text::go::ESCAPES;
+pub(super) use crate::text::go::{duration, quote, size};
 use std::num::IntErrorKind;
-use std::time::Duration;
-
-/// Escapes, and the bytes that they stand for.
-const ESCAPES: [(u8, u8); 9] = [
-    (b'a', 7),
-    (b'b', 8),
-    (b'f', 12),
-    (b'n', b'\n'),
-    (b'r', b'\r'),
-    (b't', b'\t'),
-    (b'v', 11),
-    (b'\\', b'\\'),
-    (b'"', b'"'),
-];
-
-/// Returns a string literal, as `%q` does.
-pub(super) fn quote(bytes: &[u8]) -> String {
-    let mut text = String::from('"');
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            let number = u32::from(c);
-            let _ = match ESCAPES.iter().find(|(_, byte)| u32::from(*byte) == number) {
-                Some((letter, _)) => write!(text, "\\{}", char::from(*letter)),
-                None if is_printable(c) => text.write_char(c),
-                None if c.is_ascii() => write!(text, "\\x{number:02x}"),
-                None if number <= 0xffff => write!(text, "\\u{number:04x}"),
-                None => write!(text, "\\U{number:08x}"),
-            };
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text + "\""
-}
-
-fn is_printable(c: char) -> bool {
-    if c.is_ascii() {
-        return !c.is_ascii_control();
-    }
-    // Rust escapes the same categories as Go, and also a combining mark at the start of a text.
-    format!("a{c}").escape_debug().count() == 2
-}
 
 /// Reads the string literal at the start of `text`. Returns its value, and the text after it.
 pub(super) fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
@@ -120,28 +78,6 @@ pub(super) fn lease_id(id: i64) -> String {
     if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
 }
 
-/// Formats a duration: `1.5ms`, `2m3s`.
-pub(super) fn duration(time: Duration) -> String {
-    let minutes = time.as_secs() / 60;
-    let seconds = Duration::new(time.as_secs() % 60, time.subsec_nanos()).as_nanos() as f64 / 1e9;
-    match minutes {
-        0 => format!("{time:?}"),
-        1..60 => format!("{minutes}m{seconds}s"),
-        _ => format!("{}h{}m{seconds}s", minutes / 60, minutes % 60),
-    }
-}
-
-/// Formats a size in decimal units: `20 kB`, `2.1 GB`.
-pub(super) fn size(bytes: i64) -> String {
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let power = bytes.ilog(1000);
-    let value = (bytes as f64 / 1000_i64.pow(power) as f64 * 10.0).round() / 10.0;
-    let unit = ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize];
-    format!("{value:.*} {unit}", usize::from(value < 10.0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,10 +102,6 @@ mod tests {
 
     #[test]
     fn numbers_look_as_in_go() {
-        let sizes = [0, 999, 16_384, 2_147_483_648, i64::MAX].map(size);
-        assert_eq!(sizes, ["0 B", "999 B", "16 kB", "2.1 GB", "9.2 EB"]);
-        let times = [1_500, 2_000_000, 61_500_000, 3_600_000_000].map(Duration::from_micros).map(duration);
-        assert_eq!(times, ["1.5ms", "2s", "1m1.5s", "1h0m0s"]);
         assert_eq!([255, -255].map(lease_id), ["00000000000000ff", "-0000000000000ff"]);
     }
 }

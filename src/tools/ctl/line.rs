@@ -73,7 +73,7 @@ fn argument(flag: &Flag) -> Arg {
 }
 
 fn explain(error: &clap::Error) -> Error {
-    let name = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let name = error.get(ContextKind::InvalidArg).map_or_default(ToString::to_string);
     let name = name.split(' ').next().unwrap_or_default();
     let text = match error.kind() {
         ErrorKind::UnknownArgument => format!("unknown flag: {name}"),

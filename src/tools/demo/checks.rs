@@ -205,7 +205,7 @@ fn check_watchers(watchers: &[WatchLog]) -> Check {
     let same = watchers.windows(2).all(|pair| pair[0].indexes[..common] == pair[1].indexes[..common]);
     let errors: Vec<&str> = watchers.iter().flat_map(|log| &log.errors).map(String::as_str).collect();
     let reconnects: u64 = watchers.iter().map(|log| log.reconnects).sum();
-    let first = errors.first().map(|first| format!("; the first: {first}")).unwrap_or_default();
+    let first = errors.first().map_or_default(|first| format!("; the first: {first}"));
     Check {
         verdict: Verdict::required(same && errors.is_empty() && common > 0),
         text: format!(

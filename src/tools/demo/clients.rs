@@ -157,7 +157,7 @@ fn compare_services(state: &mut State, refreshed: &[(&'static str, Instant)], fo
 /// did not accept writes.
 pub(super) async fn write(api: Api, shared: Arc<SharedState>) {
     let mut member = 0;
-    for count in 0_u64.. {
+    for count in 0..u64::MAX {
         let request = |client: &Client| client.set(COUNTER, count.to_string());
         match api.send(member, request).await {
             Ok(answered) => {

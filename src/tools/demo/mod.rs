@@ -173,7 +173,7 @@ fn summary(state: &SharedState, checks: &[Check]) -> String {
 fn how_to_use(cluster: &Cluster, deletes_dir: bool) -> String {
     let urls: Vec<String> = cluster.members.iter().map(|member| member.ports.client_url()).collect();
     let first = &urls[0];
-    let web_page = cluster.web_page().map(|url| format!("Open {url} in a browser. ")).unwrap_or_default();
+    let web_page = cluster.web_page().map_or_default(|url| format!("Open {url} in a browser. "));
     let dig = cluster.name_server.map(|server| {
         format!("  dig @{} -p {} +short _apache80._tcp.quorate.internal SRV\n", server.ip(), server.port())
     });

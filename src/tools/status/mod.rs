@@ -5,11 +5,11 @@ mod report;
 use super::connection::ConnectionArgs;
 use super::remote::{Remote, Unserved};
 use super::tool::{Failure, Tool, print};
-use crate::net::bootstrap::Bootstrap;
+use crate::net::bootstrap;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select, select_ok};
 use report::{Answer, Listed, Report, Silence};
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -46,8 +46,8 @@ impl Tool for Args {
             }
         }
 
-        let newest = answers.iter().max_by_key(|answer| (answer.core.term, answer.core.applied));
-        let listed = newest.map(|answer| answer.members.clone()).unwrap_or_default();
+        let newest = answers.iter().max_by_key(|answer| (answer.term, answer.applied));
+        let listed = newest.map_or_default(|answer| answer.members.clone());
         let others = listed.iter().filter(|member| answers.iter().all(|answer| answer.id != member.id));
         let asking: Vec<_> = others.map(|member| asker.find(member, &reached)).collect();
         for answer in join_all(asking).await.into_iter().flatten() {
@@ -111,15 +111,14 @@ impl Asker {
 
     /// Asks the member at `url` for its own status, or for that of the member with the ID `other`.
     async fn ask(&self, url: &str, other: Option<&str>) -> Result<Answer, Silence> {
-        let (member, query) =
-            (self.remote.only(url), other.map(|id| format!("member={id}")).unwrap_or_default());
+        let (member, query) = (self.remote.only(url), other.map_or_default(|id| format!("member={id}")));
         let asked = async {
             let response = member.send(Method::GET, &query, Bytes::new(), self.timeout).await?;
-            Ok((Bootstrap::shown_in(response.headers()), member.body(response).await?))
+            Ok((bootstrap::shown_in(response.headers()), member.body(response).await?))
         };
-        let (bootstrap, body) = asked.await.map_err(|error: Unserved| Silence::new(error.to_string()))?;
-        let answer: Answer =
+        let (history_id, body) = asked.await.map_err(|error: Unserved| Silence::new(error.to_string()))?;
+        let status =
             serde_json::from_slice(&body).map_err(|error| Silence::new(format!("{url}: {error}")))?;
-        Ok(Answer { bootstrap: bootstrap.map(|bootstrap| bootstrap.id), ..answer })
+        Ok(Answer { status, history_id, detour: None })
     }
 }

@@ -1,7 +1,9 @@
 //! Judges a cluster by the answers of its members. This module does no I/O.
 
 use crate::frontend::advice;
-pub(super) use crate::frontend::status_document::{ListedMember as Listed, MemberStatus as Answer};
+pub(super) use crate::frontend::status_document::ListedMember as Listed;
+use crate::frontend::status_document::MemberStatus;
+use crate::history::{HistoryId, Relation};
 use crate::net::url::HttpUrl;
 use crate::server::{NO_MEMBER_YET, OTHER_ADDRESS};
 use crate::text::printable;
@@ -18,6 +20,24 @@ const COMPARE_SECRETS: &str =
 
 /// Members connect to each other within this time after a start.
 const CONNECTED_AFTER_SECONDS: u64 = 5;
+
+/// The status of a member, and how it was received.
+#[derive(Default)]
+pub(super) struct Answer {
+    pub(super) status: MemberStatus,
+    /// What the head of the response has shown.
+    pub(super) history_id: Option<HistoryId>,
+    /// Why another member had to ask this one, although it advertises a URL for other machines.
+    pub(super) detour: Option<String>,
+}
+
+impl std::ops::Deref for Answer {
+    type Target = MemberStatus;
+
+    fn deref(&self) -> &MemberStatus {
+        &self.status
+    }
+}
 
 /// Why a request has no answer.
 pub(super) struct Silence {
@@ -119,7 +139,7 @@ impl Answer {
     fn is_foreign_to(&self, other: &Self) -> bool {
         let have_clusters = !self.members.is_empty() && !other.members.is_empty();
         (have_clusters && self.cluster_id != other.cluster_id)
-            || self.bootstrap.zip(other.bootstrap).is_some_and(|(own, other)| own != other)
+            || Relation::between(self.history_id, other.history_id) == Relation::Other
     }
 
     /// Whether its connections may still be opening.
@@ -136,7 +156,7 @@ impl Answer {
     fn working_leader(&self) -> Option<&String> {
         self.leader
             .as_ref()
-            .filter(|leader| **leader == self.id || self.healthy || self.core.failures_survived.is_some())
+            .filter(|leader| **leader == self.id || self.healthy || self.failures_survived.is_some())
     }
 
     /// Whether the secret that this member uses is none of those that another one accepts.
@@ -152,15 +172,14 @@ impl Answer {
 
 impl Report {
     pub(super) fn new(listed: &[Listed], answers: &[Answer], silences: &[Silence]) -> Self {
-        let newest =
-            answers.iter().max_by_key(|answer| (answer.working_leader().is_some(), answer.core.term));
+        let newest = answers.iter().max_by_key(|answer| (answer.working_leader().is_some(), answer.term));
         let leader = newest.and_then(Answer::working_leader).cloned();
         // The other members repeat what the leader has told them.
-        let informed = answers.iter().max_by_key(|answer| {
-            (answer.core.failures_survived.is_some(), leader.as_ref() == Some(&answer.id))
-        });
-        let (failures_survived, ready_standbys) = informed
-            .map_or((None, None), |answer| (answer.core.failures_survived, answer.core.ready_standbys));
+        let informed = answers
+            .iter()
+            .max_by_key(|answer| (answer.failures_survived.is_some(), leader.as_ref() == Some(&answer.id)));
+        let (failures_survived, ready_standbys) =
+            informed.map_or((None, None), |answer| (answer.failures_survived, answer.ready_standbys));
         let mut report = Self { healthy: true, leader, failures_survived, ready_standbys, ..Self::default() };
         if answers.is_empty() {
             let reasons: Vec<_> = silences.iter().map(|silence| silence.reason.as_str()).collect();
@@ -209,9 +228,9 @@ impl Report {
         }
         let waiting =
             answers.iter().filter(|answer| !answer.awaited_voters.is_empty() || answer.survivor.is_some());
-        let informed =
-            waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.core.term, answer.core.applied));
-        let Some(Answer { awaited_voters, survivor, .. }) = informed else {
+        let informed = waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.term, answer.applied));
+        let Some(MemberStatus { awaited_voters, survivor, .. }) = informed.map(|answer| &answer.status)
+        else {
             return self.add(
                 NO_LEADER.to_owned(),
                 "Start or reconnect a majority of the members. If they are lost, repeat this command in a few seconds.",
@@ -225,7 +244,7 @@ impl Report {
             || "repeat this command in a few seconds".to_owned(),
             |name| format!("run `quorate recover` on {name}, which has the newest log"),
         );
-        let has_never_formed = survivor.is_none() && answers.iter().all(|answer| answer.core.committed == 1);
+        let has_never_formed = survivor.is_none() && answers.iter().all(|answer| answer.committed == 1);
         let remedy = if has_never_formed {
             "No member that answers has ever had a leader. Start the other initial members. If they are lost for good, \
              empty all data directories, and begin again with a new token or list (discovery.md)."
@@ -240,14 +259,14 @@ impl Report {
     }
 
     fn add_member(&mut self, member: &Listed, answers: &[Answer], silences: &[Silence]) {
-        let Listed { id, name, client_urls, .. } = member;
+        let Listed { id, name, .. } = member;
         let answer = answers.iter().find(|answer| answer.id == *id);
         let is_connected =
             answers.iter().any(|other| other.link_to(id).is_some_and(|link| link.connected == Some(true)));
         let silence = silences.iter().find(|silence| silence.member == *id);
-        let reason = silence.map(|silence| format!(": {}", silence.reason)).unwrap_or_default();
+        let reason = silence.map_or_default(|silence| format!(": {}", silence.reason));
         let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
-            || answers.iter().any(|answer| answer.core.repairing);
+            || answers.iter().any(|answer| answer.repairing);
         let errors: Vec<&str> =
             connection_errors(answers, id).chain(silence.map(|it| it.reason.as_str())).collect();
         let is_missing = answer.is_none() && !is_connected;
@@ -307,15 +326,13 @@ impl Report {
             role,
             has_vote: !member.is_learner,
             version: answer.map(|answer| answer.version.clone()),
-            lag: answer
-                .zip(leader)
-                .map(|(answer, leader)| leader.core.committed.saturating_sub(answer.core.applied)),
+            lag: answer.zip(leader).map(|(answer, leader)| leader.committed.saturating_sub(answer.applied)),
             round_trip: leader.and_then(|leader| leader.link_to(id)?.round_trip),
             used_bytes: answer.and_then(|answer| answer.used_bytes),
             quota_bytes: answer.and_then(|answer| answer.quota_bytes),
             free_disk_bytes: answer.and_then(|answer| answer.free_disk_bytes),
             secret: answer.and_then(|answer| answer.secret.clone()),
-            alarms: answer.map(|answer| answer.alarms.clone()).unwrap_or_default(),
+            alarms: answer.map_or_default(|answer| answer.alarms.clone()),
         });
     }
 
@@ -369,8 +386,7 @@ impl Report {
         }
         for other in answers {
             if let Some(link) = answer.link_to(&other.id).filter(|link| link.connected == Some(false)) {
-                let reason =
-                    link.connection_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let reason = link.connection_error.as_ref().map_or_default(|error| format!(": {error}"));
                 let remedy = if is_about_secret(&reason) || answer.is_refused_by(other) {
                     COMPARE_SECRETS
                 } else if reason.contains(OTHER_ADDRESS) {

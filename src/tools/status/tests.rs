@@ -4,32 +4,32 @@ use super::*;
 
 #[test]
 fn each_problem_is_named_once() {
-    type Fault = fn(&mut Vec<Answer>);
-    fn lose_b(all: &mut Vec<Answer>, ready_standbys: Option<u32>) {
+    type Fault = fn(&mut Vec<MemberStatus>);
+    fn lose_b(all: &mut Vec<MemberStatus>, ready_standbys: Option<u32>) {
         all.truncate(1);
-        (all[0].members[1].connected, all[0].core.ready_standbys) = (Some(false), ready_standbys);
+        (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
     }
-    fn wait_for_founders(all: &mut Vec<Answer>) {
+    fn wait_for_founders(all: &mut Vec<MemberStatus>) {
         let problems = [("started".to_owned(), "it waits".to_owned())].into();
-        *all = vec![Answer { name: "a".to_owned(), problems, ..Answer::default() }];
+        *all = vec![MemberStatus { name: "a".to_owned(), problems, ..MemberStatus::default() }];
     }
-    fn hide_b(all: &mut Vec<Answer>, client_host: &str, peer_host: &str) {
+    fn hide_b(all: &mut Vec<MemberStatus>, client_host: &str, peer_host: &str) {
         all.truncate(1);
         let b = &mut all[0].members[1];
         b.client_urls = vec![format!("http://{client_host}:4001")];
         b.peer_urls = vec![format!("http://{peer_host}:7001")];
     }
-    fn corrupt_b(all: &mut [Answer], self_healing: bool) {
+    fn corrupt_b(all: &mut [MemberStatus], self_healing: bool) {
         (all[1].alarms, all[1].self_healing) = (vec!["CORRUPT".to_owned()], self_healing);
     }
-    fn lose_quorum(all: &mut Vec<Answer>, survivor: Option<&str>) {
+    fn lose_quorum(all: &mut Vec<MemberStatus>, survivor: Option<&str>) {
         lose_b(all, None);
         // It is a standby that remembers its leader.
         (all[0].leader, all[0].healthy) = (Some("b".to_owned()), false);
         all[0].problems = [("leader".to_owned(), String::new())].into();
         (all[0].awaited_voters, all[0].survivor) = (vec!["b".to_owned()], survivor.map(str::to_owned));
     }
-    fn fail_link(all: &mut [Answer], error: &str) {
+    fn fail_link(all: &mut [MemberStatus], error: &str) {
         (all[0].members[1].connected, all[0].members[1].connection_error) =
             (Some(false), Some(error.to_owned()));
     }
@@ -101,16 +101,18 @@ fn each_problem_is_named_once() {
             connected: Some(true),
             ..Listed::default()
         });
-        let answer = |own: &Listed| Answer {
+        let answer = |own: &Listed| MemberStatus {
             id: own.id.clone(),
             name: own.id.clone(),
             leader: Some("a".to_owned()),
             healthy: true,
             members: listed.to_vec(),
-            ..Answer::default()
+            ..MemberStatus::default()
         };
         let mut answers = listed.iter().map(answer).collect();
         fault(&mut answers);
+        let answers: Vec<_> =
+            answers.into_iter().map(|status| Answer { status, ..Answer::default() }).collect();
         let report = Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[]);
         assert_eq!(
             (report.healthy, report.problems.len()),

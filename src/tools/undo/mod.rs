@@ -141,16 +141,18 @@ async fn undo(args: &Args) -> Result<(), Failure> {
         }
         return incomplete();
     }
-    // The history may be compacted at any time, so only the plan keeps the old values safe.
-    let own = std::env::temp_dir().join(format!("quorate-undo-{:08x}.plan", rand::random::<u32>()));
-    let path = args.plan.as_deref().unwrap_or(&own);
-    if args.plan.is_some() && !args.yes {
+    if let Some(path) = args.plan.as_deref().filter(|_| !args.yes) {
         plan::save(path, &batches)?;
         return Ok(say(&format!("Nothing was changed. To make these changes: {}", applying(args, path)))?);
     }
     if !args.yes && !confirm("Make these changes?", "--yes or --plan")? {
         return Err("nothing was changed".into());
     }
+    // The history may be compacted at any time, so only the plan keeps the old values safe.
+    let path = &match &args.plan {
+        Some(path) => path.clone(),
+        None => tempfile::Builder::new().prefix("quorate-undo-").suffix(".plan").tempfile()?.keep()?.1,
+    };
     plan::save(path, &batches)?;
     say(&format!("If this is interrupted, continue with: {}", applying(args, path)))?;
     apply(remote, batches, path, args).await?;

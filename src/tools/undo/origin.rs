@@ -1,8 +1,8 @@
 //! Tells whether saved keys come from the running cluster.
 //!
-//! Deadlines and revisions mean something only there. An equal cluster ID does not show that, because a cluster
-//! that is wiped gets the same ID again. The random values of its bootstrap and its recoveries do.
+//! Deadlines and revisions mean something only there.
 
+use crate::history::{HistoryId, Relation};
 use crate::proto::state::Head;
 use crate::proto::undo::Page;
 
@@ -14,7 +14,7 @@ pub(super) enum Origin {
     OtherId,
     /// Another bootstrap with the same ID, or a time that a recovery has lost.
     OtherHistory,
-    /// The ID is the same, but the file or the member is of a release that says no more.
+    /// The ID is the same, but the file is too old to say more.
     Unknown,
 }
 
@@ -24,13 +24,16 @@ impl Origin {
         if saved.cluster_id != present.cluster_id {
             return Self::OtherId;
         }
-        let newest = saved.membership.as_ref().and_then(|membership| membership.foundings.last());
-        let (Some(newest), Some((last, earlier))) = (newest, present.foundings.split_last()) else {
-            return Self::Unknown;
-        };
+        let then = saved.membership.as_ref().and_then(|it| HistoryId::of_foundings(&it.foundings));
         // A recovery from an old copy sets the clock back.
-        let is_before_recovery = earlier.contains(&newest.value) && saved.time_ms <= present.time_ms;
-        if newest.value == *last || is_before_recovery { Self::Own } else { Self::OtherHistory }
+        let is_past = then.is_some_and(|then| present.foundings.contains(&then.latest))
+            && saved.time_ms <= present.time_ms;
+        match Relation::between(then, HistoryId::of(present.foundings.iter().copied())) {
+            Relation::Same => Self::Own,
+            Relation::Recovered if is_past => Self::Own,
+            Relation::Recovered | Relation::Other => Self::OtherHistory,
+            Relation::Unknown => Self::Unknown,
+        }
     }
 }
 

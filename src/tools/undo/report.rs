@@ -91,7 +91,7 @@ impl Report {
         }
         let word = TEXTS.iter().find(|texts| texts.0 == outcome).map_or("", |texts| texts.1);
         if self.is_verbose || *count <= LISTED_MAX {
-            let reason = remark(step, result).map(|text| format!(": {text}")).unwrap_or_default();
+            let reason = remark(step, result).map_or_default(|text| format!(": {text}"));
             say(&format!("  {word:<8}{}{reason}", String::from_utf8_lossy(&step.key)))
         } else if *count == LISTED_MAX + 1 {
             say(&format!("  {word:<8}... (--verbose lists all)"))

@@ -6,7 +6,7 @@ mod output;
 use crate::server::config::{Config, HttpUrl, InitialMember};
 use crate::server::{Numbers, RestoreOptions, restore_with, use_listed_urls};
 use crate::storage::{self, DataDir, StorageError};
-use crate::text::printable;
+use crate::text::{go, printable};
 use crate::transfer::database_file;
 use crate::transfer::report::warn;
 use args::{Cli, Command, RestoreArgs, Snapshot};
@@ -166,12 +166,7 @@ fn defragment(data_dir: &Path, timeout: Duration) -> Result<(), String> {
         let file = data_dir.join("member/snap/db");
         let (before, after) = database_file::defragment(&file, timeout)
             .map_err(|error| format!("{}: {error}", file.display()))?;
-        eprintln!(
-            "defragmented {}: {} before, {} now",
-            file.display(),
-            output::size(before),
-            output::size(after)
-        );
+        eprintln!("defragmented {}: {} before, {} now", file.display(), go::size(before), go::size(after));
         return Ok(());
     }
     // Scripts conclude from a success that the member does not run.

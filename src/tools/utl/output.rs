@@ -1,5 +1,6 @@
 //! The formats of `snapshot status` and `hashkv`. Scripts parse them, so they equal those of `etcdutl`.
 
+use crate::text::go::size;
 use crate::text::printable;
 use crate::tools::table;
 use crate::transfer::database_file::{KeysHash, Status};
@@ -39,19 +40,4 @@ pub(super) fn render_hash(KeysHash { hash, revision, compacted }: &KeysHash, for
         _ => return None,
     };
     Some(text + "\n")
-}
-
-/// Uses powers of 1000, and a decimal place below 10 of them.
-pub(super) fn size(bytes: u64) -> String {
-    let power = bytes.max(1).ilog(1000);
-    let unit = ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize];
-    let value = (bytes as f64 / 1000_u64.pow(power) as f64 * 10.0).round() / 10.0;
-    format!("{value:.0$} {unit}", usize::from(power > 0 && value < 10.0))
-}
-
-#[cfg(test)]
-#[test]
-fn sizes_are_rounded() {
-    let sizes = [0, 8192, 9990, 20_480, 999_999, 2_150_400_000].map(size);
-    assert_eq!(sizes, ["0 B", "8.2 kB", "10 kB", "20 kB", "1000 kB", "2.2 GB"]);
 }

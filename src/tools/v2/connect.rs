@@ -1,7 +1,7 @@
 //! The global options, and the client that they configure.
 
 use crate::discovery::dns;
-use crate::tls::{self, ClientFiles, TlsError};
+use crate::tls::{ClientFiles, TlsError};
 use crate::tools::cli::failure::{
     BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR, print_stderr, print_warning,
 };
@@ -10,7 +10,7 @@ use crate::tools::cli::password;
 use crate::tools::connection::{
     CA, CERT, DEFAULT_ENDPOINT, Given, KEY, LOCAL_ENDPOINTS, LOCAL_TLS_ENDPOINTS, SETTINGS, local_endpoint,
 };
-use crate::v2_client::{Client, Error, FOLLOW_INTERVAL, TracedRequest, go_text};
+use crate::v2_client::{Client, Error, FOLLOW_INTERVAL, FailureKind, TracedRequest, go_text};
 use std::time::Duration;
 
 /// Looks up an environment variable.
@@ -92,7 +92,7 @@ async fn discover(globals: &Parsed, env: Environment<'_>) -> Result<Vec<String>,
         return Ok(Vec::new());
     };
     let name = option(globals, "discovery-srv-name", "ETCDCTL_DISCOVERY_SRV_NAME", env);
-    let suffix = name.map(|name| format!("-{name}")).unwrap_or_default();
+    let suffix = name.map_or_default(|name| format!("-{name}"));
     let found = dns::find_urls("etcd-client", &suffix, &domain).await;
     let dns::Found { urls: mut found, failure } = found.map_err(|error| Failure::plain(BAD_ARGS, error))?;
     if let Some(failure) = failure.filter(|_| globals.bool("debug")) {
@@ -227,9 +227,9 @@ pub(super) async fn check_certificates(client: &Client) -> Result<(), Failure> {
     }
     let Err(error) = client.members().await else { return Ok(()) };
     // A machine that boots may not have set its clock yet.
-    let is_lasting = |failure: &&str| tls::is_explained(failure) && !failure.contains("not yet valid");
+    let lasting = FailureKind::Tls { is_early: false };
     let members = if endpoints.join(",") == LOCAL_TLS_ENDPOINTS { 1 } else { endpoints.len() };
-    if error.to_string().lines().filter(is_lasting).count() >= members {
+    if error.count_failures(lasting) >= members {
         return Err(Failure::client(BAD_CONNECTION, &error));
     }
     Ok(())

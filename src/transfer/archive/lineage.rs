@@ -9,6 +9,7 @@
 //! If a cluster loses writes during a gap of the archive, this may go unnoticed.
 
 use super::run::{Run, base_path, read_head};
+use crate::history::{HistoryId, Relation};
 use crate::member::bootstrap_of;
 use crate::proto::archive::{Base, Lineage};
 use crate::proto::state::Membership;
@@ -23,7 +24,8 @@ impl Lineage {
     }
 
     pub(super) fn has_other_bootstrap(&self, later: &Self) -> bool {
-        self.bootstrap != 0 && later.bootstrap != 0 && self.bootstrap != later.bootstrap
+        let [own, later] = [self.bootstrap, later.bootstrap].map(HistoryId::at_bootstrap);
+        Relation::between(own, later) == Relation::Other
     }
 
     /// Says why `later` belongs to another history.

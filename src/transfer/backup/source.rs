@@ -4,6 +4,7 @@ use super::MAGIC;
 use super::error::BackupError;
 use super::read::BackupReader;
 use super::stopped::stopped_state;
+use crate::history::{HistoryId, Relation};
 use crate::member::{BackendError, bootstrap_of};
 use crate::net::body;
 use crate::proto::state::record::Body;
@@ -101,11 +102,11 @@ impl<'a> Source<'a> {
                     }
                     return Ok(endpoint.clone());
                 }
-                Err(reason) if reason.ends_with(Remedy::LocalBackup.text(self.audience)) => {
+                Err(Refusal::NoQuorum(reason)) => {
                     without_quorum = Some(broken(reason.clone()));
                     failure = Some(broken(reason));
                 }
-                Err(reason) => failure = Some(broken(reason)),
+                Err(Refusal::Other(reason)) => failure = Some(broken(reason)),
             }
         }
         let failure = failure.expect("there is at least one endpoint");
@@ -118,7 +119,7 @@ impl<'a> Source<'a> {
     }
 
     /// Receives a backup until its head shows the cluster. Returns these bytes, and the rest.
-    async fn begin(&self, endpoint: &str) -> Result<(Bytes, reqwest::Response), String> {
+    async fn begin(&self, endpoint: &str) -> Result<(Bytes, reqwest::Response), Refusal> {
         let mut response = self.request(endpoint).await?;
         let mut start = Vec::new();
         while lacks_head(&start) {
@@ -129,19 +130,20 @@ impl<'a> Source<'a> {
         let first =
             reader.and_then(|mut reader| reader.next().transpose()).map_err(|error| error.to_string())?;
         let Some(Body::Head(head)) = first.and_then(|record| record.body) else {
-            return Err("its backup has no head".to_owned());
+            return Err("its backup has no head".into());
         };
         if let Some(expected) = self.cluster_id.filter(|id| *id != head.cluster_id) {
             return Err(format!(
                 "it is in cluster {:x}, but the data directory in {expected:x}",
                 head.cluster_id
-            ));
+            )
+            .into());
         }
         let bootstrap = head.membership.map_or(0, |membership| bootstrap_of(&membership.foundings));
-        if bootstrap != 0 && self.replaced_bootstrap(endpoint).is_some_and(|own| own != bootstrap) {
-            return Err(
-                "it has the cluster ID of the data directory, but was bootstrapped separately".to_owned()
-            );
+        if Relation::between(HistoryId::at_bootstrap(bootstrap), self.replaced_bootstrap(endpoint))
+            == Relation::Other
+        {
+            return Err("it has the cluster ID of the data directory, but was bootstrapped separately".into());
         }
         if let Some(omitted) =
             response.headers().get(super::OMITTED_HEADER).and_then(|text| text.to_str().ok())
@@ -156,10 +158,10 @@ impl<'a> Source<'a> {
 
     /// If the member of the data directory does not run, a wiped cluster with the same ID may answer at its address.
     /// Only then does this load the directory, and return its bootstrap.
-    fn replaced_bootstrap(&self, endpoint: &str) -> Option<u64> {
+    fn replaced_bootstrap(&self, endpoint: &str) -> Option<HistoryId> {
         let (data_dir, _) = self.owner.as_ref().filter(|(_, urls)| urls.iter().any(|url| url == endpoint))?;
         match stopped_state(data_dir) {
-            Ok(state) => Some(bootstrap_of(&state.foundings)).filter(|bootstrap| *bootstrap != 0),
+            Ok(state) => HistoryId::at_bootstrap(bootstrap_of(&state.foundings)),
             Err(BackupError::DataDir(StorageError::Locked { .. })) => None,
             Err(error) => {
                 (self.warn)(&format!("cannot check that {endpoint} has the data of this directory: {error}"));
@@ -168,7 +170,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn request(&self, endpoint: &str) -> Result<reqwest::Response, String> {
+    async fn request(&self, endpoint: &str) -> Result<reqwest::Response, Refusal> {
         self.client.await_lookup().await;
         let request = self.client.backup_request(endpoint, !self.local).map_err(|error| error.to_string())?;
         let response = tokio::time::timeout(self.timeout, request.send()).await;
@@ -194,7 +196,24 @@ impl<'a> Source<'a> {
             .iter()
             .any(|error| reason.contains(&error.to_string()));
         let remedy = Remedy::LocalBackup.text(self.audience);
-        Err(if lacks_quorum && !self.local { format!("{reason}. {remedy}") } else { reason })
+        Err(if lacks_quorum && !self.local {
+            Refusal::NoQuorum(format!("{reason}. {remedy}"))
+        } else {
+            reason.into()
+        })
+    }
+}
+
+/// Why a member has not begun a backup.
+enum Refusal {
+    /// The text names the way to a backup without a quorum.
+    NoQuorum(String),
+    Other(String),
+}
+
+impl<T: Into<String>> From<T> for Refusal {
+    fn from(reason: T) -> Self {
+        Self::Other(reason.into())
     }
 }
 

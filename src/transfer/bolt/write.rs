@@ -92,7 +92,7 @@ impl<'a> Writer<'a> {
             page.extend_from_slice(key);
             page.extend_from_slice(value);
         }
-        Ok((items.first().map(|item| item.0.clone()).unwrap_or_default(), self.add(page, LEAF, items.len())?))
+        Ok((items.first().map_or_default(|item| item.0.clone()), self.add(page, LEAF, items.len())?))
     }
 
     /// Returns the first key and the page.

@@ -96,7 +96,7 @@ pub(crate) async fn run(member: Handle, tls: TlsFiles) {
     loop {
         sleep(INTERVAL).await;
         let status = member.status();
-        let leads = status.leader != 0 && status.leader == status.id;
+        let leads = status.is_leader();
         let Some(migration) = unfinished(&member.summary()).filter(|_| leads) else { continue };
         let ended = if is_forced(&migration) && migration.phase() == MigrationPhase::Copying {
             resume_forced(&member).await

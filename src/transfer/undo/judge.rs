@@ -76,7 +76,7 @@ pub(crate) fn judge(
             }
             (Some(_), _) => Ok((Outcome::Ended, None)),
         };
-        let reason = decided.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let reason = decided.as_ref().err().map_or_default(ToString::to_string);
         let (outcome, write) = decided.unwrap_or((Outcome::Failed, None));
         let has_owner = present.is_some_and(|node| has_owner(store, node));
         let result = StepResult { outcome: outcome.into(), mod_revision, reason, has_owner };

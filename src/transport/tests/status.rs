@@ -9,7 +9,7 @@ async fn callers_share_a_question_but_get_no_old_answer() {
     connect(&mut a, &mut b).await;
     for expected in ["1", "2"] {
         for answer in join_all((0..20).map(|_| a.transport.status_of(0xb))).await {
-            assert_eq!(answer, Ok(Some(expected.into())));
+            assert_eq!(answer, Ok(expected.into()));
         }
     }
 }

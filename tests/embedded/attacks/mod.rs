@@ -190,7 +190,7 @@ async fn a_false_digest_raises_no_alarm() {
 async fn an_attacker_cannot_advance_the_cluster_time() {
     let mut cluster = Cluster::start_with(3, default_election_timeout).await;
     let attacker = Attacker::new(&cluster).await;
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
     cluster.handle(0).set("/lease", "kept", Some(day)).await.unwrap();
     for from in claimed_ids(&cluster) {
         for time_ms in [10 * 86_400_000, 1 << 63, u64::MAX] {

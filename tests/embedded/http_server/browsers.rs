@@ -1,6 +1,7 @@
 //! Requests that a web page sends through the browser of a user.
 
 use super::{Server, body, long_timeouts, status};
+use quorate::internals::frontend::Browsers;
 use quorate::internals::frontend::ServeConfig;
 
 /// Sends a form, or a request without a body, with these headers.
@@ -80,7 +81,11 @@ async fn a_page_cannot_use_its_own_host_name_for_a_member() {
 #[tokio::test]
 async fn the_web_page() {
     let client_urls = vec!["http://n2.example:4001".to_owned(), "http://[fd00::1]:4001".to_owned()];
-    let server = Server::start(ServeConfig { client_urls, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        browsers: Browsers { client_urls, ..Browsers::default() },
+        ..long_timeouts()
+    })
+    .await;
     let host = format!("Host: {}", server.address);
     let browser = format!("{host}\r\nUser-Agent: Mozilla/5.0\r\nAccept: text/html,*/*;q=0.8");
     let page = send(&server, "GET", "/", &browser).await;
@@ -105,7 +110,11 @@ async fn the_web_page() {
 async fn the_page_of_another_member_may_read() {
     for cors in [vec![], vec!["https://ui.example".to_owned()]] {
         let client_urls = vec!["http://127.0.0.1:4002".to_owned()];
-        let server = Server::start(ServeConfig { client_urls, cors, ..long_timeouts() }).await;
+        let server = Server::start(ServeConfig {
+            browsers: Browsers { client_urls, cors, ..Browsers::default() },
+            ..long_timeouts()
+        })
+        .await;
         for (origin, allowed) in [
             ("http://127.0.0.1:4002", true),
             ("http://localhost:4002", true),

@@ -3,6 +3,7 @@
 use super::{Server, get_request, long_timeouts, read_to_end, read_until, status};
 use crate::support::wait::eventually;
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::{Limits, Timeouts};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
 
@@ -57,7 +58,11 @@ async fn a_client_that_finished_sending_gets_past_events() {
 async fn a_connection_can_be_opened_long_before_its_first_request() {
     let header_timeout = Duration::from_millis(100);
     let idle_timeout = Duration::from_millis(200);
-    let server = Server::start(ServeConfig { header_timeout, idle_timeout, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { header_timeout, idle_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let mut client = server.connect().await;
     tokio::time::sleep(3 * idle_timeout).await;
     client.write_all(get_request("/version").as_bytes()).await.unwrap();
@@ -73,7 +78,11 @@ async fn a_connection_can_be_opened_long_before_its_first_request() {
 #[tokio::test]
 async fn unused_connections_make_room_for_others() {
     let header_timeout = Duration::from_millis(300);
-    let config = ServeConfig { max_connections: 3, header_timeout, ..long_timeouts() };
+    let config = ServeConfig {
+        limits: Limits { max_connections: 3, ..Limits::default() },
+        timeouts: Timeouts { header_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    };
     let server = Server::start(config).await;
     let mut used = server.connect().await;
     used.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();

@@ -4,6 +4,7 @@
 use super::{Server, body, get_request, long_timeouts, read_to_end, read_until, status, unchunked};
 use crate::support::wait::eventually;
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::Timeouts;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -149,7 +150,11 @@ async fn a_disconnect_is_detected_after_any_pipelined_bytes() {
 async fn timeouts_apply_again_after_a_long_poll() {
     let idle_timeout = Duration::from_millis(300);
     let header_timeout = Duration::from_millis(200);
-    let server = Server::start(ServeConfig { idle_timeout, header_timeout, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { idle_timeout, header_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     for sent in ["", "GET /v2/"] {
         let mut client = server.connect().await;
         client.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
@@ -169,7 +174,11 @@ async fn timeouts_apply_again_after_a_long_poll() {
 #[tokio::test]
 async fn a_client_that_does_not_read_its_stream_is_disconnected() {
     let write_stall_timeout = Duration::from_millis(300);
-    let server = Server::start(ServeConfig { write_stall_timeout, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { write_stall_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let mut client = server.connect().await;
     client.write_all(get_request("/v2/keys/k?wait=true&stream=true").as_bytes()).await.unwrap();
     let mut byte = [0];

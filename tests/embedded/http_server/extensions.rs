@@ -2,6 +2,7 @@
 
 use super::{Server, body, get_request, long_timeouts, read_to_end, read_until, status, unchunked};
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::{Browsers, Timeouts};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
@@ -245,7 +246,10 @@ async fn the_size_of_a_page_is_limited() {
 
 #[tokio::test]
 async fn server_sent_events() {
-    let config = ServeConfig { cors: vec!["*".into()], ..long_timeouts() };
+    let config = ServeConfig {
+        browsers: Browsers { cors: vec!["*".into()], ..Browsers::default() },
+        ..long_timeouts()
+    };
     let server = Server::start(config).await;
     server.send("PUT", "/v2/keys/d/a", "value=1").await;
     let open = |more: &str, query: &str| {
@@ -300,7 +304,11 @@ async fn a_large_server_sent_event() {
 
 #[tokio::test]
 async fn errors_of_server_sent_events() {
-    let server = Server::start(ServeConfig { cors: vec!["*".into()], ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        browsers: Browsers { cors: vec!["*".into()], ..Browsers::default() },
+        ..long_timeouts()
+    })
+    .await;
     for value in 0..150 {
         server.send("PUT", "/v2/keys/k", &format!("value={value}")).await;
     }
@@ -346,7 +354,10 @@ async fn errors_of_server_sent_events() {
 /// Keep-alive messages contain the current index, so that a reconnect does not need old events.
 #[tokio::test]
 async fn an_idle_event_stream_sends_keep_alive_messages() {
-    let config = ServeConfig { keep_alive: Duration::from_millis(50), ..long_timeouts() };
+    let config = ServeConfig {
+        timeouts: Timeouts { keep_alive: Duration::from_millis(50), ..long_timeouts().timeouts },
+        ..long_timeouts()
+    };
     let server = Server::start(config).await;
     let mut stream = server.connect().await;
     let request = "GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\nAccept: text/event-stream\r\n\r\n";

@@ -3,6 +3,7 @@
 use super::{Server, long_timeouts, read_to_end, read_until, status, unchunked};
 use crate::support::wait::{eventually, wait_for};
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::{Limits, Timeouts};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -42,7 +43,10 @@ async fn slow_and_oversized_requests_are_refused() {
 }
 
 async fn send_slow_and_oversized_requests() -> Latencies {
-    let config = ServeConfig { body_timeout: Duration::from_millis(300), ..long_timeouts() };
+    let config = ServeConfig {
+        timeouts: Timeouts { body_timeout: Duration::from_millis(300), ..long_timeouts().timeouts },
+        ..long_timeouts()
+    };
     let server = Server::start(config).await;
     let mut trickle = server.connect().await;
     let head = "PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 100000\r\n\r\nvalue=";
@@ -175,7 +179,11 @@ const UNFINISHED: &str = "PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\nContent-Type: ap
 
 #[tokio::test]
 async fn unfinished_bodies_use_a_limited_amount_of_memory() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 1 << 20, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 1 << 20, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let mut unfinished = Vec::new();
     // Each counts as 64 KiB until more has arrived.
     for _ in 0..17 {
@@ -196,7 +204,11 @@ async fn unfinished_bodies_use_a_limited_amount_of_memory() {
 
 #[tokio::test]
 async fn unfinished_heads_use_a_limited_amount_of_memory() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 200_000, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 200_000, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let head = format!("GET /v2/keys/none HTTP/1.1\r\nHost: m\r\nA: {}", "a".repeat(60_000));
     let mut unfinished = Vec::new();
     for _ in 0..4 {
@@ -212,7 +224,11 @@ async fn unfinished_heads_use_a_limited_amount_of_memory() {
 
 #[tokio::test]
 async fn large_heads_count_while_the_server_waits_for_the_body() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 200_000, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 200_000, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let filler = "a".repeat(60_000);
     let head = format!("PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\nA: {filler}\r\nContent-Length: 10\r\n\r\n");
     let mut waiting = Vec::new();
@@ -228,7 +244,11 @@ async fn large_heads_count_while_the_server_waits_for_the_body() {
 /// A watch may wait for ever, with a long key and with requests that the client has already sent.
 #[tokio::test]
 async fn large_requests_for_watches_use_a_limited_amount_of_memory() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 190_000, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 190_000, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let (long, sent_ahead) = ("k".repeat(50_000), "x".repeat(10_000));
     for (request, closes) in [
         (format!("GET /v2/keys/{long}?wait=true HTTP/1.1\r\nHost: m\r\n\r\n"), true),
@@ -262,7 +282,11 @@ async fn is_complete(stream: &mut TcpStream) -> bool {
 /// The value is six times as long in JSON, but it is converted while it is sent.
 #[tokio::test]
 async fn clients_that_do_not_read_use_a_limited_amount_of_memory() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 2 << 20, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 2 << 20, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let value = format!("value={}", "<".repeat(900_000));
     assert_eq!(status(&server.send("PUT", "/v2/keys/k", &value).await), "201");
     for target in ["k", "k?wait=true&waitIndex=1"] {
@@ -289,7 +313,11 @@ async fn clients_that_do_not_read_use_a_limited_amount_of_memory() {
 
 #[tokio::test]
 async fn a_slow_reader_of_an_old_state_is_cut_off() {
-    let server = Server::start(ServeConfig { client_memory_bytes: 20 << 20, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { client_memory_bytes: 20 << 20, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let value = format!("value={}", "x".repeat(1 << 20));
     let write_all = async || {
         for at in 0..12 {
@@ -316,7 +344,11 @@ async fn a_slow_reader_of_an_old_state_is_cut_off() {
 #[tokio::test]
 async fn a_websocket_may_idle_and_ping_but_not_leave_a_request_unfinished() {
     let body_timeout = Duration::from_millis(300);
-    let server = Server::start(ServeConfig { body_timeout, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { body_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let open = async |path: &str| {
         let mut socket = server.connect().await;
         let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5";

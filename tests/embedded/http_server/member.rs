@@ -55,7 +55,7 @@ impl Member {
         for server in self.servers.drain(1..) {
             server.shutdown().await.unwrap();
         }
-        eventually("the loss of the leader", async || self.status().leader == 0).await;
+        eventually("the loss of the leader", async || self.status().condition.leader == 0).await;
     }
 
     pub async fn wait_for_watchers(&self, count: usize) {

@@ -16,6 +16,7 @@ use crate::support::wait::{HANG, eventually, wait_for};
 use futures_util::future::{join_all, select_all};
 use member::Member;
 use quorate::Config;
+use quorate::internals::frontend::{Apis, Browsers, Limits, Timeouts};
 use quorate::internals::frontend::{ServeConfig, serve};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -29,12 +30,15 @@ use tokio::task::JoinHandle;
 fn long_timeouts() -> ServeConfig {
     let long = 2 * HANG;
     ServeConfig {
-        header_timeout: long,
-        body_timeout: long,
-        idle_timeout: long,
-        write_stall_timeout: long,
-        request_timeout: long,
-        shutdown_grace: long,
+        timeouts: Timeouts {
+            header_timeout: long,
+            body_timeout: long,
+            idle_timeout: long,
+            write_stall_timeout: long,
+            request_timeout: long,
+            shutdown_grace: long,
+            ..Timeouts::default()
+        },
         ..ServeConfig::default()
     }
 }
@@ -163,7 +167,7 @@ async fn pipelined_requests_get_responses_in_order() {
     assert!(responses.ends_with(
         "{\"action\":\"get\",\"node\":{\"key\":\"/k\",\"value\":\"19\",\"modifiedIndex\":20,\"createdIndex\":20}}\n"
     ));
-    let term = format!("\r\nX-Raft-Term: {}\r\n", server.member.status().term);
+    let term = format!("\r\nX-Raft-Term: {}\r\n", server.member.status().condition.term);
     assert!(responses.contains("\r\nX-Etcd-Index: 20\r\n") && responses.contains(&term));
 }
 
@@ -171,7 +175,11 @@ async fn pipelined_requests_get_responses_in_order() {
 async fn a_slow_client_is_disconnected() {
     let header_timeout = Duration::from_millis(200);
     let body_timeout = Duration::from_millis(200);
-    let server = Server::start(ServeConfig { header_timeout, body_timeout, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { header_timeout, body_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let mut slow_head = server.connect().await;
     let trickle = async {
         for byte in "GET /v2/keys/an-endless-head".bytes().cycle() {
@@ -193,7 +201,11 @@ async fn a_slow_client_is_disconnected() {
 
 #[tokio::test]
 async fn sizes_are_limited() {
-    let server = Server::start(ServeConfig { max_body_bytes: 1000, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { max_body_bytes: 1000, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let fits = format!("value={}", "x".repeat(994));
     assert_eq!(status(&server.send("PUT", "/v2/keys/k", &fits).await), "201");
     let response = server.send("PUT", "/v2/keys/k", &(fits + "x")).await;
@@ -222,7 +234,11 @@ async fn sizes_are_limited() {
 
 #[tokio::test]
 async fn the_number_of_connections_is_limited() {
-    let server = Server::start(ServeConfig { max_connections: 1, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { max_connections: 1, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let mut first = server.connect().await;
     first.write_all(get_request("/version").as_bytes()).await.unwrap();
     read_until(&mut first, "2.3.8").await;
@@ -402,7 +418,7 @@ async fn responses_contain_the_errors_of_the_member() {
 #[tokio::test]
 async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
     let check = async |strict_reads| {
-        let config = ServeConfig { strict_reads, ..long_timeouts() };
+        let config = ServeConfig { apis: Apis { strict_reads, ..Apis::default() }, ..long_timeouts() };
         let mut server = Server::first_of(2, config, |_| {}).await;
         server.member.start_others().await;
         assert_eq!(status(&server.send("PUT", "/v2/keys/k", "value=1").await), "201");
@@ -438,7 +454,12 @@ async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
 
 #[tokio::test]
 async fn clients_wait_for_the_urls_of_the_member_and_monitoring_does_not() {
-    let server = Server::first_of(2, ServeConfig { max_held_requests: 2, ..long_timeouts() }, |_| {}).await;
+    let server = Server::first_of(
+        2,
+        ServeConfig { limits: Limits { max_held_requests: 2, ..Limits::default() }, ..long_timeouts() },
+        |_| {},
+    )
+    .await;
     let requests = ["/v2/keys/k", "/v2/members", "/v2/keys/k"].map(|path| Box::pin(server.get(path)));
     let (refused, _, _held) = select_all(requests).await;
     assert!(refused.contains("too many requests"), "{refused}");
@@ -454,7 +475,10 @@ async fn clients_wait_for_the_urls_of_the_member_and_monitoring_does_not() {
 
 #[tokio::test]
 async fn clients_wait_for_the_urls_of_the_member_only_until_the_request_timeout() {
-    let config = ServeConfig { request_timeout: Duration::from_millis(200), ..long_timeouts() };
+    let config = ServeConfig {
+        timeouts: Timeouts { request_timeout: Duration::from_millis(200), ..long_timeouts().timeouts },
+        ..long_timeouts()
+    };
     let server = Server::first_of(2, config, |_| {}).await;
     let held = join_all(["/v2/keys/k", "/v2/members"].map(|path| server.get(path))).await;
     assert_eq!([status(&held[0]), status(&held[1])], ["500", "503"]);
@@ -495,7 +519,7 @@ async fn members_register_under_a_discovery_token() {
 async fn only_configured_origins_are_allowed() {
     let request = "GET /v2/keys HTTP/1.1\r\nHost: m\r\nOrigin: https://a\r\nConnection: close\r\n\r\n";
     let cors = |origins: &[&str]| ServeConfig {
-        cors: origins.iter().map(ToString::to_string).collect(),
+        browsers: Browsers { cors: origins.iter().map(ToString::to_string).collect(), ..Browsers::default() },
         ..long_timeouts()
     };
     for (config, expected) in [
@@ -512,7 +536,11 @@ async fn only_configured_origins_are_allowed() {
 
 #[tokio::test]
 async fn one_address_may_use_all_connections_that_others_do_not_need() {
-    let server = Server::start(ServeConfig { max_connections: 8, ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        limits: Limits { max_connections: 8, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let mut watchers = Vec::new();
     for host in [1, 1, 1, 1, 1, 1, 1, 1, 2] {
         let mut watcher = server.connect_from(host).await;
@@ -524,8 +552,11 @@ async fn one_address_may_use_all_connections_that_others_do_not_need() {
 
 #[tokio::test]
 async fn malformed_requests_are_rejected() {
-    let server =
-        Server::start(ServeConfig { header_timeout: Duration::from_millis(100), ..long_timeouts() }).await;
+    let server = Server::start(ServeConfig {
+        timeouts: Timeouts { header_timeout: Duration::from_millis(100), ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let head = "GET /v2/keys/a HTTP/1.1\r\nHost: m\r\n";
     for bytes in [
         &b"\0\0\0\0"[..],

@@ -6,6 +6,7 @@ use crate::support::certificates::Authority;
 use crate::support::wait::wait_for;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate::internals::frontend::{Limits, Logins};
 use quorate::internals::frontend::{ServeConfig, serve};
 use quorate::internals::tls::{AllowedNames, Listener, Role, TlsFiles, TlsPort, TlsProtocol};
 use std::io;
@@ -161,7 +162,10 @@ async fn a_slow_handshake_is_ended() {
 
 #[tokio::test]
 async fn unfinished_handshakes_need_limited_memory() {
-    let config = ServeConfig { client_memory_bytes: 100_000, ..long_timeouts() };
+    let config = ServeConfig {
+        limits: Limits { client_memory_bytes: 100_000, ..Limits::default() },
+        ..long_timeouts()
+    };
     let server = Secure::start(config).await;
     let begin = async || {
         let mut slow = TcpStream::connect(server.address).await.unwrap();
@@ -187,7 +191,11 @@ async fn the_common_name_of_a_certificate_is_a_user() {
         read_until(&mut stream, "}\n").await.split(' ').nth(1).unwrap().to_owned()
     };
     for certified_users in [true, false] {
-        let server = Secure::start(ServeConfig { certified_users, ..long_timeouts() }).await;
+        let server = Secure::start(ServeConfig {
+            logins: Logins { certified_users, ..Logins::default() },
+            ..long_timeouts()
+        })
+        .await;
         let mut stream = server.connect().await;
         for (path, json) in [
             ("users/root", format!(r#"{{"user":"root","password":"{PASSWORD}"}}"#)),

@@ -80,7 +80,7 @@ pub fn value(node: &Value) -> Option<u64> {
 impl Api {
     pub fn new(history: Arc<History>, size: usize, bug: Option<Bug>) -> Self {
         // reqwest requires a provider, even without TLS.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = quorate::internals::tls::provider().install_default();
         let http = Client::builder().no_proxy().connect_timeout(Duration::from_secs(1));
         Self { http: http.build().expect("a client"), history, size, bug }
     }

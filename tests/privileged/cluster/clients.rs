@@ -208,5 +208,5 @@ fn result(op: RegisterOp, response: &Response) -> Option<(RegisterOp, Option<u64
 
 /// The values of a directory.
 fn values(node: &serde_json::Value) -> Vec<u64> {
-    node["nodes"].as_array().map(|nodes| nodes.iter().filter_map(value).collect()).unwrap_or_default()
+    node["nodes"].as_array().map_or_default(|nodes| nodes.iter().filter_map(value).collect())
 }

@@ -72,7 +72,7 @@ pub fn run(program: &str, arguments: &str) {
 /// Runs a command that may fail. Returns its output.
 pub fn try_run(program: &str, arguments: &str) -> String {
     let output = Command::new(program).args(arguments.split(' ')).output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+    output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 impl Hosts {

@@ -7,15 +7,16 @@
 use crate::power::disk::{Disk, Ino, Op};
 use crate::power::mount::Shared;
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use std::ffi::OsStr;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// How long the kernel may cache names and attributes.
 const UNCACHED: &Duration = &Duration::ZERO;
@@ -65,18 +66,8 @@ impl Filesystem for Server {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        SetAttr { mode, size, .. }: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
@@ -85,15 +76,25 @@ impl Filesystem for Server {
                 disk.apply(Op::Resize { ino: ino.0, len: size as usize });
             }
             if let Some(mode) = mode {
-                disk.node_mut(ino.0).ok_or(Errno::ENOENT)?.mode = mode;
+                disk.node_mut(ino.0).ok_or(Errno::ENOENT)?.mode = mode.bits().into();
             }
             attributes(disk, ino.0)
         });
         attr(reply, changed);
     }
 
-    fn mkdir(&self, _: &Request, dir: INodeNo, name: &OsStr, mode: u32, _: u32, _: Owner, reply: ReplyEntry) {
-        entry(reply, self.with_disk(|disk| create(disk, dir.0, name, true, mode)));
+    fn mkdir(
+        &self,
+        _: &Request,
+        dir: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyEntry,
+    ) {
+        entry(reply, self.with_disk(|disk| create(disk, dir.0, name, true, mode.bits().into())));
     }
 
     fn create(
@@ -101,14 +102,15 @@ impl Filesystem for Server {
         _: &Request,
         dir: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyCreate,
     ) {
-        match self.with_disk(|disk| create(disk, dir.0, name, false, mode)) {
+        match self.with_disk(|disk| create(disk, dir.0, name, false, mode.bits().into())) {
             Ok(file) => {
                 reply.created(UNCACHED, &file, Generation(0), FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
             }
@@ -237,10 +239,10 @@ impl Filesystem for Server {
         _: FileHandle,
         at: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        if mode != 0 {
+        if !mode.is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let len = (at + length) as usize;

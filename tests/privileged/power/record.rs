@@ -160,9 +160,9 @@ pub async fn snapshot_install() -> Recording {
 
 /// Waits until `behind` has applied as much as `ahead` now. Returns its applied index.
 async fn await_applied(ahead: &Server, behind: &Server) -> u64 {
-    let wanted = ahead.handle().status().applied;
+    let wanted = ahead.handle().status().condition.applied;
     eventually(&format!("the applied index {wanted}"), async || {
-        let applied = behind.handle().status().applied;
+        let applied = behind.handle().status().condition.applied;
         if applied >= wanted { Ok(applied) } else { Err(applied) }
     })
     .await

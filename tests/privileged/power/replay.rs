@@ -230,7 +230,7 @@ fn check_store(state: &State, expected: Expected) -> Result<(), String> {
     let mut values = Vec::new();
     for slot in 0..KEYS {
         let node = state.store.get(&Key::parse(format!("/{slot}").as_bytes()));
-        let value = node.ok().map(|node| node.to_value()).unwrap_or_default();
+        let value = node.ok().map_or_default(|node| node.to_value());
         let text = String::from_utf8_lossy(&value);
         values.push(text.split('.').next().and_then(|number| number.parse().ok()).unwrap_or(0));
     }

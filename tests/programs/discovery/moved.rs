@@ -23,7 +23,7 @@ fn reads(member: &Member, value: &str) -> bool {
 
 /// Whether a member lists the present peer URL of another one.
 fn lists(member: &Member, other: &Member) -> bool {
-    let listed = member.connect().get("/v2/members").map(|found| found.json()).unwrap_or_default();
+    let listed = member.connect().get("/v2/members").map_or_default(|found| found.json());
     let mut entries = listed["members"].as_array().into_iter().flatten();
     entries.any(|entry| entry["name"] == other.name && entry["peerURLs"][0] == other.peer_url)
 }

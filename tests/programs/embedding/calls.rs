@@ -119,7 +119,7 @@ async fn a_leader_without_its_followers_answers_only_stale_reads() -> Result<(),
     let configs = configs(dir.path(), 3).into_iter().map(with_default_timeout);
     let mut servers = futures_util::future::join_all(configs.map(start)).await;
     eventually("a write", async || servers[0].client().set("/k", "old").await).await;
-    let leads = |server: &quorate::Server| server.handle().status().leader == server.handle().status().id;
+    let leads = |server: &quorate::Server| server.handle().status().is_leader();
     let at = eventually("a leader", async || servers.iter().position(leads)).await;
     let (leader, followers) = (servers.remove(at), servers);
     let client = leader.client();

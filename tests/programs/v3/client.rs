@@ -87,7 +87,7 @@ impl Client {
         let (grpc, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.unwrap();
         tokio::spawn(connection);
         // reqwest requires a provider, even without TLS.
-        _ = rustls::crypto::ring::default_provider().install_default();
+        _ = quorate::internals::tls::provider().install_default();
         let http = reqwest::Client::builder().no_proxy().read_timeout(HANG).build().unwrap();
         Self { address, grpc, http, metadata: Vec::new() }
     }

@@ -5,6 +5,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::{Connection, Request};
 use crate::support::process::free_port;
 use crate::support::wait::{HANG, eventually, wait_for};
+use quorate::internals::frontend::{Limits, Timeouts};
 use quorate::internals::frontend::{ServeConfig, serve};
 use serde_json::json;
 use std::collections::HashMap;
@@ -31,10 +32,13 @@ const PADDED_WITH_PRIORITY: u8 = 0x28;
 pub fn long_timeouts() -> ServeConfig {
     let never = 2 * HANG;
     ServeConfig {
-        header_timeout: never,
-        body_timeout: never,
-        idle_timeout: never,
-        write_stall_timeout: never,
+        timeouts: Timeouts {
+            header_timeout: never,
+            body_timeout: never,
+            idle_timeout: never,
+            write_stall_timeout: never,
+            ..Timeouts::default()
+        },
         ..ServeConfig::default()
     }
 }
@@ -343,8 +347,11 @@ async fn a_small_response_does_not_wait_for_large_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_heads_count_as_slow_clients() {
-    let (_cluster, address) =
-        start_port(ServeConfig { client_memory_bytes: 50 << 10, ..long_timeouts() }).await;
+    let (_cluster, address) = start_port(ServeConfig {
+        limits: Limits { client_memory_bytes: 50 << 10, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let mut client = Frames::connect(address).await;
     client.send(HEADERS, 0, 1, b"\x83").await;
     client.closed().await;
@@ -353,7 +360,11 @@ async fn unfinished_heads_count_as_slow_clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unread_response_of_another_route_loses_only_its_stream() {
     let write_stall_timeout = Duration::from_millis(100);
-    let (_cluster, address) = start_port(ServeConfig { write_stall_timeout, ..long_timeouts() }).await;
+    let (_cluster, address) = start_port(ServeConfig {
+        timeouts: Timeouts { write_stall_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let mut client = Frames::connect(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await;
     client.send(HEADERS, END_HEADERS | END_STREAM, 1, b"\x82\x86\x04\x09/v2/keys/").await;
@@ -365,8 +376,11 @@ async fn an_unread_response_of_another_route_loses_only_its_stream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_beyond_the_limits_are_refused() {
     const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
-    let (_cluster, address) =
-        start_port(ServeConfig { max_streams: 100, client_memory_bytes: 1 << 20, ..long_timeouts() }).await;
+    let (_cluster, address) = start_port(ServeConfig {
+        limits: Limits { max_streams: 100, client_memory_bytes: 1 << 20, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let greedy = Client::connect(address).await;
     let mut watches = Vec::new();
     let refusal = loop {
@@ -383,7 +397,9 @@ async fn streams_beyond_the_limits_are_refused() {
         assert_eq!(list(&watch.next().await["events"]).len(), 1);
     }
 
-    let (_cluster, address) = start_port(ServeConfig { max_streams: 2, ..long_timeouts() }).await;
+    let (_cluster, address) =
+        start_port(ServeConfig { limits: Limits { max_streams: 2, ..Limits::default() }, ..long_timeouts() })
+            .await;
     let mut frames = Frames::connect(address).await;
     for stream in [1, 3, 5] {
         frames.open(stream, "/etcdserverpb.Watch/Watch").await;
@@ -395,7 +411,11 @@ async fn streams_beyond_the_limits_are_refused() {
 async fn the_number_of_streams_follows_the_memory() {
     const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
     for (client_memory_bytes, expected) in [(32 << 20, 10_000_u32), (2 << 30, 65_536)] {
-        let (_cluster, address) = start_port(ServeConfig { client_memory_bytes, ..long_timeouts() }).await;
+        let (_cluster, address) = start_port(ServeConfig {
+            limits: Limits { client_memory_bytes, ..Limits::default() },
+            ..long_timeouts()
+        })
+        .await;
         let settings = Frames::connect(address).await.next(SETTINGS).await.unwrap();
         let limit = settings.chunks(6).find_map(|setting| setting.strip_prefix(&MAX_CONCURRENT_STREAMS));
         assert_eq!(limit, Some(&expected.to_be_bytes()[..]));
@@ -404,8 +424,11 @@ async fn the_number_of_streams_follows_the_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_takes_no_responses_loses_its_connection() {
-    let (_cluster, address) =
-        start_port(ServeConfig { client_memory_bytes: 4 << 20, ..long_timeouts() }).await;
+    let (_cluster, address) = start_port(ServeConfig {
+        limits: Limits { client_memory_bytes: 4 << 20, ..Limits::default() },
+        ..long_timeouts()
+    })
+    .await;
     let client = Client::connect(address).await;
     client.put("k", &"x".repeat(500_000)).await;
     let mut frames = Frames::connect(address).await;

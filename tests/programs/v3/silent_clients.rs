@@ -4,6 +4,7 @@ use super::client::{Client, list, prefix, start};
 use super::port::{Frames, GOAWAY, PING, long_timeouts, start_port};
 use crate::support::single::{Product, Single};
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::Timeouts;
 use std::time::{Duration, Instant};
 
 #[tokio::test]
@@ -34,7 +35,11 @@ async fn timed_only_a_client_that_answers_pings_keeps_its_connection() {
 async fn an_idle_connection_is_sent_away() {
     // Longer than a pause, because it also limits the time until the first byte.
     let idle_timeout = Duration::from_secs(5);
-    let (_cluster, address) = start_port(ServeConfig { idle_timeout, ..long_timeouts() }).await;
+    let (_cluster, address) = start_port(ServeConfig {
+        timeouts: Timeouts { idle_timeout, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let started = Instant::now();
     assert!(Frames::connect(address).await.next(GOAWAY).await.is_some());
     assert!(started.elapsed() >= idle_timeout);
@@ -44,8 +49,11 @@ async fn an_idle_connection_is_sent_away() {
 #[ignore = "needs an idle machine: tests/run timed"]
 async fn timed_only_a_connection_without_streams_is_idle() {
     let second = Duration::from_secs(1);
-    let (cluster, address) =
-        start_port(ServeConfig { idle_timeout: 2 * second, header_timeout: second, ..long_timeouts() }).await;
+    let (cluster, address) = start_port(ServeConfig {
+        timeouts: Timeouts { idle_timeout: 2 * second, header_timeout: second, ..long_timeouts().timeouts },
+        ..long_timeouts()
+    })
+    .await;
     let client = Client::connect(address).await;
     let mut watch = client.watch(prefix("/k")).await;
     let mut idle = Frames::connect(address).await;

@@ -26,7 +26,7 @@ impl Introductions {
     /// Takes the reports of listed members. Returns whether [`Self::members`] has changed.
     pub(crate) fn update(&mut self, node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> bool {
         for (from, report) in reports {
-            let members = report.membership.as_ref().map(records::members_from).unwrap_or_default();
+            let members = report.membership.as_ref().map_or_default(records::members_from);
             let members = members.into_iter().filter(|(id, _)| is_unlisted(node, *id)).take(MEMBERS_MAX);
             self.by_reporter.insert(*from, members.collect());
         }

@@ -49,7 +49,7 @@ impl Healing {
             members_max: 16,
             vote_delay: Duration::from_secs(30),
             // These two are the defaults of etcd 0.4.
-            remove_delay: Duration::from_secs(1800),
+            remove_delay: Duration::from_mins(30),
             sync_interval: Duration::from_secs(5),
             newcomers: Newcomers::Guarded,
         }

@@ -44,7 +44,7 @@ impl Lineage {
     pub(crate) fn of_report(report: &Report) -> Self {
         let applied = report.committed.last().map(|at| LogPosition { index: at.index, term: at.term });
         Self {
-            foundings: report.membership.as_ref().map(|it| it.foundings.clone()).unwrap_or_default(),
+            foundings: report.membership.as_ref().map_or_default(|it| it.foundings.clone()),
             applied: applied.unwrap_or_default(),
             last: LogPosition { index: report.last_index, term: report.last_term },
         }

@@ -38,7 +38,6 @@ use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
 use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3, Lease};
 use crate::store::{ClusterTime, ErrorCode, Event, HistoryLimits, Store, StoreError};
-use crate::strict::Strict as _;
 use prost::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::ConfState;
@@ -170,7 +169,7 @@ impl State {
         entry: &eraftpb::Entry,
         progress: &AtomicU64,
     ) -> Result<EntryOutcome, FatalError> {
-        assert_eq!(entry.index, self.applied.index.plus(1), "entries must be applied in order");
+        assert_eq!(entry.index, self.applied.index.strict_add(1), "entries must be applied in order");
         let mut outcome = EntryOutcome { own_session, ..EntryOutcome::default() };
         if !entry.data.is_empty() {
             let decoded = Entry::decode(entry.data.clone())

@@ -17,7 +17,6 @@ use crate::replica::state::records_v3;
 use crate::replica::state::sessions::Sessions;
 use crate::replica::state::version::ORIGINS_VERSION;
 use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
-use crate::strict::Strict as _;
 use raft::eraftpb::ConfState;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -120,7 +119,7 @@ impl State {
             enabled_version: head.enabled_version,
             acknowledged: head.acknowledged.iter().map(|a| (a.member, a.index)).collect(),
             tokens: Arc::new(auth::decode_tokens(&head.tokens)?),
-            auth: head.auth.clone().map(|auth| Arc::new(auth::decode(auth))).unwrap_or_default(),
+            auth: head.auth.clone().map_or_default(|auth| Arc::new(auth::decode(auth))),
             limits: Arc::new(TenantLimits::from_records(&head.limits)),
             migration: head.migration.clone().map(Arc::new),
             renumbering: head.renumbering(),
@@ -137,7 +136,7 @@ fn store_from<R: Borrow<Record>>(
     limits: HistoryLimits,
     known: Option<Store>,
 ) -> Result<Store, String> {
-    let first_event = if head.first_event == 0 { head.store_index.plus(1) } else { head.first_event };
+    let first_event = if head.first_event == 0 { head.store_index.strict_add(1) } else { head.first_event };
     let mut store = StoreBuilder::new(limits, head.store_index, head.digest, first_event).reuse_from(known);
     if let Some(v3) = &head.v3 {
         store.start_v3(records_v3::counters_from(v3))?;

@@ -1,7 +1,6 @@
 //! Sums over nodes. Each page keeps those of its nodes, so a removal need not visit them.
 
 use crate::store::node::{NODE_BYTES, Node};
-use crate::strict::Strict as _;
 use std::iter::Sum;
 use std::ops::{AddAssign, SubAssign};
 
@@ -68,7 +67,7 @@ impl LeafTotals {
     pub(super) fn subtract(&mut self, node: &Node) {
         let other = Self::new(Totals::of(node));
         self.counts = std::array::from_fn(|at| self.counts[at].wrapping_sub(other.counts[at]));
-        self.bytes = self.bytes.minus(other.bytes);
+        self.bytes = self.bytes.strict_sub(other.bytes);
     }
 }
 

@@ -162,7 +162,7 @@ impl<O: Order> Tree<O> {
     /// The sums over the nodes of a span, whose end must not precede its start.
     pub(in crate::store) fn totals(&self, (start, end): Span<O::Key<'_>>) -> Totals {
         let mut totals = end.map_or(self.root.totals(), |end| self.totals_before(end));
-        totals -= start.map(|start| self.totals_before(start)).unwrap_or_default();
+        totals -= start.map_or_default(|start| self.totals_before(start));
         totals
     }
 

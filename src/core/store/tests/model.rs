@@ -143,7 +143,7 @@ impl Model {
                 match self.find(&at) {
                     Ok(_) => Err((105, text(&at))),
                     Err((100, _)) => {
-                        let value = Some(value.clone()).filter(|_| !dir);
+                        let value = (!dir).then(|| value.clone());
                         Ok(self.put(Action::Create, at, value, *ttl, None, false))
                     }
                     Err(failure) => Err(failure),

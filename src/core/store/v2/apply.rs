@@ -14,7 +14,6 @@ use crate::store::revisions::{Change, ChangeList, Revision};
 use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Outcome, Store};
 use crate::store::time::ClusterTime;
-use crate::strict::Strict as _;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -76,7 +75,7 @@ impl Store {
     /// The key that [`Command::CreateInOrder`] would create in a directory now.
     #[must_use]
     pub fn next_in_order(&self, dir: &Key) -> Key {
-        dir.child(format!("{:020}", self.index.plus(1)).as_bytes())
+        dir.child(format!("{:020}", self.index.strict_add(1)).as_bytes())
     }
 
     fn set(&mut self, key: &Key, value: Option<&[u8]>, timing: Timing) -> Result<Outcome, StoreError> {
@@ -123,7 +122,7 @@ impl Store {
         let stored =
             Parts { deadline: timing.deadline, ttl: timing.ttl, v3: Fields::default(), ..old.parts() };
         self.nodes.insert(old.derive(stored));
-        let node = old.derive(Parts { modified: self.index.plus(1), ..stored });
+        let node = old.derive(Parts { modified: self.index.strict_add(1), ..stored });
         Ok(self.record(Action::Update, node, Some(old), timing))
     }
 
@@ -197,7 +196,7 @@ impl Store {
         action: Action,
         timing: Timing,
     ) -> Outcome {
-        let index = self.index.plus(1);
+        let index = self.index.strict_add(1);
         if old.is_none() {
             self.nodes.create_parents(key.as_bytes(), index, false);
         }
@@ -254,7 +253,7 @@ impl Store {
 
     /// The fields of a key without a lease that is written in the next revision.
     pub(in crate::store) fn next_fields(&self, before: Option<&Node>) -> Fields {
-        let revision = self.revisions.counters.current.plus(1);
+        let revision = self.revisions.counters.current.strict_add(1);
         let before = before.map_or(Fields { create_revision: revision, ..Fields::default() }, Node::fields);
         Fields { mod_revision: revision, version: before.version.saturating_add(1), lease: 0, ..before }
     }
@@ -266,7 +265,7 @@ impl Store {
     /// Changes the value and deadline of a file. A refresh changes the deadline only.
     fn modify(&mut self, old: &Node, value: &Bytes, action: Action, timing: Timing) -> Outcome {
         let value = if timing.refresh { old.value() } else { Some(&value[..]) };
-        let modified = self.index.plus(1);
+        let modified = self.index.strict_add(1);
         let node = Parts { value, deadline: timing.deadline, ttl: timing.ttl, modified, ..old.parts() };
         let (node, revision) = self.insert(node, Some(old), timing);
         Outcome { revision, ..self.record(action, node, Some(old.clone()), timing) }
@@ -304,7 +303,7 @@ impl Store {
         let node = Parts {
             dir: old.is_dir(),
             created: old.created(),
-            ..Parts::directory(old.key(), self.index.plus(1))
+            ..Parts::directory(old.key(), self.index.strict_add(1))
         };
         self.record(action, old.derive(node), Some(old.clone()), Timing::at(time))
     }
@@ -318,7 +317,7 @@ impl Store {
         timing: Timing,
     ) -> Outcome {
         let event = Arc::new(Event {
-            index: self.index.plus(1),
+            index: self.index.strict_add(1),
             action,
             node: self.for_v2(node),
             prev_node: prev_node.map(|node| self.for_v2(node)),

@@ -12,7 +12,6 @@
 
 use crate::store::event::Event;
 use crate::store::key::Key;
-use crate::strict::Strict as _;
 use imbl::Vector;
 use std::sync::Arc;
 
@@ -54,8 +53,8 @@ impl EventHistory {
         self.events.push_back(event);
         while self.events.len() > self.limits.events || self.bytes > self.limits.bytes {
             let Some(oldest) = self.events.pop_front() else { break };
-            self.bytes = self.bytes.minus(oldest.bytes());
-            self.first_index = oldest.index.plus(1);
+            self.bytes = self.bytes.strict_sub(oldest.bytes());
+            self.first_index = oldest.index.strict_add(1);
         }
     }
 

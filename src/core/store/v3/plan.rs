@@ -159,7 +159,7 @@ pub(super) fn check_revision(revision: i64, oldest: i64, newest: i64) -> Result<
 
 /// A missing key has the number 0 in all fields, and fails every comparison of its value.
 fn meets(node: Option<&Node>, compare: &Compare) -> bool {
-    let fields = node.map(Node::fields).unwrap_or_default();
+    let fields = node.map_or_default(Node::fields);
     let order = match &compare.target {
         Target::Version(version) => fields.version.cmp(version),
         Target::Create(revision) => fields.create_revision.cmp(revision),

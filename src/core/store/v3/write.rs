@@ -19,7 +19,6 @@ use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
 use crate::store::v2::apply::Timing;
-use crate::strict::Strict as _;
 use std::sync::Arc;
 
 /// Maximum number of keys that a command removes one by one, each with a v2 event. A million would take
@@ -43,7 +42,7 @@ impl Store {
     /// Turns v3 on. The existing nodes do not change: their revisions follow from their indexes.
     pub fn start_v3(&mut self) {
         if self.can_start_v3() {
-            let current = self.index.cast_signed().plus(1);
+            let current = self.index.cast_signed().strict_add(1);
             let compacted = if self.index == 0 { -1 } else { current };
             self.revisions = Revisions::new(Counters { current, compacted, ..Counters::default() });
             self.digest = digest::after_numbers(self.digest, [current]);
@@ -275,7 +274,7 @@ impl<'a> Writer<'a> {
         let may_become_file = file.is_none() && !is_reserved(&put.key) && tree_key(put.key.clone()).is_some();
         let vacancy = may_become_file.then(|| store.nodes.vacancy(&put.key)).flatten();
         if file.is_some() || vacancy.is_some() {
-            (node.created, node.modified) = (store.index.plus(1), store.index.plus(1));
+            (node.created, node.modified) = (store.index.strict_add(1), store.index.strict_add(1));
         }
         if let Some(existing) = vacancy {
             store.nodes.remove_flat(&put.key);
@@ -387,7 +386,8 @@ impl<'a> Writer<'a> {
     fn remove_at_once(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
         let removed = self.store.nodes.remove_pairs(keys, select);
         if removed.totals.files > 0 {
-            self.store.restart_history(self.store.index.plus(removed.totals.files as u64).plus(1));
+            self.store
+                .restart_history(self.store.index.strict_add(removed.totals.files as u64).strict_add(1));
             self.for_watchers.cleared = true;
         }
         removed

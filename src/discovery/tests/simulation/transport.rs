@@ -55,7 +55,7 @@ impl World {
 
     fn listed(&self, at: usize, id: u64) -> Vec<String> {
         let roster = self.hosts[at].member.as_ref().unwrap().replica.roster();
-        roster.get(id).map(|info| info.peer_urls.clone()).unwrap_or_default()
+        roster.get(id).map_or_default(|info| info.peer_urls.clone())
     }
 
     /// The host at which the member `at` finds the member `id` at one of these URLs.

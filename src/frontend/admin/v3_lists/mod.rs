@@ -86,7 +86,8 @@ pub(crate) async fn handle(
     }
     let now = app.member.clock().cluster;
     let status = app.member.status();
-    let seconds_ahead = if status.leader == status.id { 0 } else { app.member.clock_ahead_seconds() };
+    let seconds_ahead =
+        if status.condition.leader == status.id { 0 } else { app.member.clock_ahead_seconds() };
     let leader_ms = now_ms().saturating_add_signed(seconds_ahead.saturating_mul(-1000));
     let page = thread.run(move |_| {
         match list {

@@ -4,9 +4,9 @@
 //! of error 210.
 
 use super::url::percent_decode;
+use crate::text::go::quote;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 /// Why a form is invalid. Displays as the `cause` of the response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,32 +57,6 @@ pub(crate) fn pairs<'a>(
 
 fn unescape(text: &[u8]) -> Result<Cow<'_, [u8]>, FormError> {
     percent_decode(text, true).map_err(|rest| FormError::Escape(quote(&rest[..rest.len().min(3)])))
-}
-
-/// Quotes text as Go's `%q` does.
-fn quote(text: &[u8]) -> String {
-    let mut quoted = String::from('"');
-    for chunk in text.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '"' | '\\' => quoted.extend(['\\', character]),
-                '\x07' => quoted.push_str("\\a"),
-                '\x08' => quoted.push_str("\\b"),
-                '\x0c' => quoted.push_str("\\f"),
-                '\n' => quoted.push_str("\\n"),
-                '\r' => quoted.push_str("\\r"),
-                '\t' => quoted.push_str("\\t"),
-                '\x0b' => quoted.push_str("\\v"),
-                '\0'..='\x1f' | '\x7f' => _ = write!(quoted, "\\x{:02x}", character as u32),
-                _ => quoted.push(character),
-            }
-        }
-        for byte in chunk.invalid() {
-            _ = write!(quoted, "\\x{byte:02x}");
-        }
-    }
-    quoted.push('"');
-    quoted
 }
 
 /// Returns whether a body with this `Content-Type` is a form. Bodies of other types are ignored,

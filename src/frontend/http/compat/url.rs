@@ -1,6 +1,23 @@
 //! Percent-encoding and clean paths, as in Go's `net/url` and `path`.
 
+use crate::text::go;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use std::borrow::Cow;
+
+/// What is percent-encoded in a value of a query or a form.
+pub(crate) const IN_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The same for a key, whose slashes stay.
+pub(crate) const IN_KEY: &AsciiSet = &IN_VALUE.remove(b'/');
+/// What Go encodes in a path.
+const IN_PATH: &AsciiSet = &IN_KEY
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 /// Decodes `%XX`. If `plus_is_space`, also decodes `+` as a space, as in forms but not in paths.
 ///
@@ -31,49 +48,18 @@ fn hex_byte(text: &[u8]) -> Option<u8> {
     Some((digit(0)? << 4 | digit(1)?) as u8)
 }
 
-/// Appends `text`, with `%XX` for every byte that is neither alphanumeric nor in `allowed`.
-pub(crate) fn percent_encode(out: &mut String, text: &[u8], allowed: &[u8]) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    for &byte in text {
-        if byte.is_ascii_alphanumeric() || allowed.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            out.push(char::from(HEX[usize::from(byte >> 4)]));
-            out.push(char::from(HEX[usize::from(byte & 15)]));
-        }
-    }
-}
-
 /// Removes empty, `.` and `..` segments from an absolute path, and keeps a trailing slash. Returns
 /// `None` if the path is clean already.
 pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
     let inner = path.strip_suffix(b"/").unwrap_or(path);
     let mut segments = inner.split(|&byte| byte == b'/').skip(1);
-    if !segments.any(|segment| matches!(segment, b"" | b"." | b"..")) {
-        return None;
-    }
-    let mut kept: Vec<&[u8]> = Vec::new();
-    for segment in path.split(|&byte| byte == b'/') {
-        match segment {
-            b"" | b"." => {}
-            b".." => _ = kept.pop(),
-            name => kept.push(name),
-        }
-    }
-    let mut cleaned = vec![b'/'];
-    cleaned.extend(kept.join(&b'/'));
-    if path.ends_with(b"/") && cleaned.len() > 1 {
-        cleaned.push(b'/');
-    }
-    Some(cleaned)
+    segments.any(|segment| matches!(segment, b"" | b"." | b"..")).then(|| go::clean_path(path))
 }
 
 /// Returns the value of a `Location` header. Escapes the same characters of the path as Go, and
 /// does not change the query.
 pub(crate) fn location(path: &[u8], query: Option<&str>) -> String {
-    let mut location = String::with_capacity(path.len());
-    percent_encode(&mut location, path, b"-_.~$&+,/:;=@");
+    let mut location = percent_encode(path, IN_PATH).to_string();
     if let Some(query) = query.filter(|query| !query.is_empty()) {
         location.push('?');
         location.push_str(query);

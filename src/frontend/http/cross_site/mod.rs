@@ -23,7 +23,7 @@ use self::cors::Cors;
 use self::origin::{Origin, host_name};
 use super::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::config::ServeConfig;
+use crate::frontend::shared::config::Browsers;
 use crate::limits::browser::{SEC_FETCH_SITE, is_browser};
 use crate::member::Member;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
@@ -40,8 +40,8 @@ pub(crate) fn allow(app: &App, headers: &HeaderMap) -> Option<Cors> {
     };
     match headers.get(ORIGIN) {
         Some(origin) if is_member(origin) => Some(Cors::for_member(origin.clone())),
-        Some(_) => Some(Cors::check(&app.config.cors, headers).unwrap_or_default()),
-        None => Cors::check(&app.config.cors, headers),
+        Some(_) => Some(Cors::check(&app.config.browsers.cors, headers).unwrap_or_default()),
+        None => Cors::check(&app.config.browsers.cors, headers),
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn member_origins(app: &App) -> Vec<String> {
 /// whether the request may change something.
 pub(crate) fn refuse<T>(app: &App, request: &Request<T>, changes: bool) -> Option<Response> {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
-    if app.config.host_whitelist.is_empty() && !is_browser(headers) {
+    if app.config.browsers.host_whitelist.is_empty() && !is_browser(headers) {
         return None;
     }
     let summary = app.member.summary();
@@ -79,7 +79,7 @@ struct Policy<'a> {
 
 impl<'a> Policy<'a> {
     fn new(app: &'a App, members: &'a BTreeMap<u64, Member>) -> Self {
-        let ServeConfig { cors, host_whitelist, client_urls, .. } = &app.config;
+        let Browsers { cors, host_whitelist, client_urls, .. } = &app.config.browsers;
         Self { cors, host_whitelist, client_urls, members }
     }
 

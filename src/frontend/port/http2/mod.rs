@@ -130,7 +130,7 @@ async fn serve_streams(
         open: AtomicUsize::new(0),
         has_ended: AtomicBool::new(false),
         unsent,
-        window: Arc::new(Window::new(app.config.client_memory_bytes)),
+        window: Arc::new(Window::new(app.config.limits.client_memory_bytes)),
     });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
@@ -156,7 +156,7 @@ async fn serve_streams(
         biased;
         _ = server.wait_for(|state| *state != ServerState::Running) => {}
         () = lost.as_mut() => return,
-        () = streams.idle(app.config.idle_timeout) => {}
+        () = streams.idle(app.config.timeouts.idle_timeout) => {}
         result = async { tasks.run(pin!(socket.drive(connection.as_mut())), must_move).await } => {
             return tracing::debug!(?result, "an HTTP/2 connection ended");
         }
@@ -166,7 +166,7 @@ async fn serve_streams(
         biased;
         _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
         () = lost => {}
-        () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
+        () = streams.idle(app.config.timeouts.header_timeout) => {} // the client ignores GOAWAY
         _ = async { tasks.run(pin!(socket.drive(connection)), must_move).await } => {}
     }
 }
@@ -175,8 +175,8 @@ async fn serve_streams(
 /// that lock, so the default is about as high as the share of the memory for one connection allows.
 fn streams_max(config: &ServeConfig) -> u32 {
     const DEFAULT_MIN: u32 = 10_000;
-    let by_memory = u32::try_from(config.client_memory_bytes / 2 / STREAM_BYTES).unwrap_or(u32::MAX);
-    if config.max_streams > 0 { config.max_streams } else { by_memory.max(DEFAULT_MIN) }
+    let by_memory = u32::try_from(config.limits.client_memory_bytes / 2 / STREAM_BYTES).unwrap_or(u32::MAX);
+    if config.limits.max_streams > 0 { config.limits.max_streams } else { by_memory.max(DEFAULT_MIN) }
 }
 
 /// Runs the protocol until the connection ends or the client is dead. Sends GOAWAY when it finds `must_close` set.

@@ -75,7 +75,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        ready!(Pin::new(&mut *self.socket).poll_read(context, buffer))?;
         self.placement.on_traffic(buffer.filled().len() - before);
         Poll::Ready(Ok(()))
     }
@@ -87,16 +87,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<'_, S> {
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.socket).poll_write(context, data))?;
+        let written = ready!(Pin::new(&mut *self.socket).poll_write(context, data))?;
         self.placement.on_traffic(written);
         Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
+        Pin::new(&mut *self.socket).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
+        Pin::new(&mut *self.socket).poll_shutdown(context)
     }
 }

@@ -56,7 +56,7 @@ pub(super) async fn serve(
         // Streams often wait for a moment, because they share the window of their connection.
         tokio::time::sleep(STALL).await;
         let _held = unsent.charge(state.body_bytes());
-        tokio::time::sleep(app.config.write_stall_timeout).await;
+        tokio::time::sleep(app.config.timeouts.write_stall_timeout).await;
     };
     {
         let mut sending = pin!(response::send(response, reply, Framing::Bytes, unsent, while_blocked));
@@ -81,7 +81,7 @@ fn as_http1(request: Request<RequestBody>, window: Arc<Window>) -> Request<Incom
     {
         head.headers.insert(HOST, host);
     }
-    head.uri = target.path_and_query.map(Uri::from).unwrap_or_default();
+    head.uri = target.path_and_query.map_or_default(Uri::from);
     Request::from_parts(head, Incoming::Http2(body.boxed(), window))
 }
 

@@ -189,7 +189,7 @@ impl Caller {
 
 /// Returns the newest users and roles. Does not wait for a leader.
 async fn newest(app: &App) -> Result<Arc<Auth>, BackendError> {
-    if app.member.status().leader == 0 {
+    if app.member.status().condition.leader == 0 {
         return Err(BackendError::NoLeader);
     }
     Ok(Arc::clone(&app.member.read(Consistency::Linearizable).await?.summary.auth))

@@ -309,7 +309,7 @@ mod tests {
     async fn a_network_can_only_try_some_passwords() {
         let passwords = Passwords::new();
         // This period does not end, however slowly the machine hashes.
-        lock(&passwords.shared.tries).update(Instant::now() + std::time::Duration::from_secs(86_400));
+        lock(&passwords.shared.tries).update(Instant::now() + std::time::Duration::from_hours(24));
         let equal = (0..100).map(|_| passwords.verify(login(None, "equal"), CLIENT));
         assert!(join_all(equal).await.iter().all(|answer| *answer == Some(false)));
         let texts: Vec<String> = (0..100).map(|number| number.to_string()).collect();

@@ -54,7 +54,7 @@ pub(crate) async fn admit(
 pub(crate) async fn write_txn(app: &App, permit: &Permit, txn: Txn) -> Result<Applied, V3Error> {
     let write = Write {
         auth_revision: Some(permit.auth_revision()),
-        user: Bytes::copy_from_slice(permit.user().unwrap_or_default().as_bytes()),
+        user: bytes::Bytes::copy_from_slice(permit.user().unwrap_or_default().as_bytes()),
         ..Write::new(Command::Txn(txn))
     };
     app.member.write_v3(write).await

@@ -49,7 +49,8 @@ impl ObservedCall {
 
     /// A call of the embedding program. The metrics and `etcdctl top` only show the clients of the port.
     pub(crate) fn only_logged(app: &App, path: &'static str, kind: CallType, client: IpAddr) -> Self {
-        let slow = app.config.slow_call.filter(|_| kind == CallType::Unary && !WAITING_CALLS.contains(&path));
+        let slow =
+            app.config.apis.slow_call.filter(|_| kind == CallType::Unary && !WAITING_CALLS.contains(&path));
         Self {
             path,
             counters: None,

@@ -6,13 +6,14 @@
 //! instead of text that it might parse differently, and the client gets only what it may read.
 
 use super::params::KeysRequest;
-use crate::frontend::http::compat::url::percent_encode;
+use crate::frontend::http::compat::url::IN_VALUE;
 use crate::member::Consistency;
 use crate::store::{Command, ErrorCode};
 use crate::transfer::migration::EtcdRequest;
 use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderValue;
+use percent_encoding::percent_encode;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -46,7 +47,7 @@ impl Form {
         if !value.as_ref().is_empty() {
             let separator = if self.0.is_empty() { "" } else { "&" };
             self.0.extend([separator, name, "="]);
-            percent_encode(&mut self.0, value.as_ref(), b"-._~");
+            self.0.extend(percent_encode(value.as_ref(), IN_VALUE));
         }
         self
     }
@@ -56,7 +57,7 @@ impl Form {
     }
 
     fn value(&mut self, value: &[u8], ttl_ms: Option<u64>, refresh: bool) -> &mut Self {
-        let ttl = ttl_ms.map(|ms| (ms / 1000).to_string()).unwrap_or_default();
+        let ttl = ttl_ms.map_or_default(|ms| (ms / 1000).to_string());
         self.add("value", value).add("ttl", ttl).flag("refresh", refresh)
     }
 

@@ -126,7 +126,7 @@ mod tests {
             let mut expected = BytesMut::from("{");
             let mut document = Document::default();
             document.text.put_u8(b'{');
-            for separator in [b':', b'}'] {
+            for separator in *b":}" {
                 document.string(&value);
                 document.text.put_u8(separator);
                 json::string(&mut expected, &value);

@@ -10,7 +10,7 @@ use super::serve::{read_form, release_head, serve};
 use super::watch::{self, WatchHeaders};
 use super::{delegate, reply};
 use crate::auth::Access;
-use crate::frontend::http::compat::url::percent_encode;
+use crate::frontend::http::compat::url::IN_KEY;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{Content, Response};
@@ -28,6 +28,7 @@ use crate::transfer::migration::{
 };
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Request, Uri};
+use percent_encoding::percent_encode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -95,7 +96,7 @@ pub(super) async fn handle(
 /// could mean another route to the etcd, for example because of a backslash.
 fn path_and_query(key: &Key, uri: &Uri) -> String {
     let mut url = "/v2/keys".to_owned();
-    percent_encode(&mut url, key.as_bytes(), b"/-._~");
+    url.extend(percent_encode(key.as_bytes(), IN_KEY));
     if uri.path().ends_with('/') && !key.is_root() {
         url.push('/');
     }

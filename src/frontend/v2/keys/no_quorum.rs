@@ -29,7 +29,7 @@ pub(super) async fn handle(
     affinity: &Affinity,
 ) -> Response {
     // With old registrations, a new member would form another cluster.
-    if app.config.strict_reads || registry::contains(&request.key) || error != BackendError::NoLeader {
+    if app.config.apis.strict_reads || registry::contains(&request.key) || error != BackendError::NoLeader {
         app.counters.count(Operation::Get, false);
         let cause = format!("{error}; quorum=false reads the data of this member, which may be outdated");
         return reply::error(&StoreError::new(ErrorCode::RaftInternal, cause, 0));

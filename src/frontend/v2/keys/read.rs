@@ -7,7 +7,7 @@ use super::pages;
 use super::params::ReadRequest;
 use super::render::{self, NodeRenderer};
 use super::reply::{self, Indexes};
-use crate::frontend::http::compat::url::percent_encode;
+use crate::frontend::http::compat::url::IN_KEY;
 use crate::frontend::http::response::{Content, Response};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::affinity::Affinity;
@@ -20,6 +20,7 @@ use crate::member::{BackendError, Consistency, View};
 use crate::store::{Key, Node};
 use hyper::header::{HeaderValue, LINK};
 use hyper::{StatusCode, Uri};
+use percent_encoding::percent_encode;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -153,7 +154,7 @@ async fn read_page(
 /// Returns the link to the next page: the same request with a new `start`, at the same index.
 fn next_link(uri: &Uri, start: &Key, index: u64) -> Option<HeaderValue> {
     let mut link = format!("<{}?start=", uri.path());
-    percent_encode(&mut link, start.as_bytes(), b"/-._~");
+    link.extend(percent_encode(start.as_bytes(), IN_KEY));
     _ = write!(link, "&atIndex={index}");
     let is_replaced = |pair: &&str| pair.starts_with("start=") || pair.starts_with("atIndex=");
     let query = uri.query().unwrap_or("");

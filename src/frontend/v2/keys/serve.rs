@@ -33,7 +33,8 @@ pub(super) async fn read_form(
     let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_form =
         form::is_form(content_type).map_err(|error| Box::new(reply::error(&params::invalid_form(&error))))?;
-    let body = request_body::read_in_turn(app, request, app.config.max_body_bytes, connection.id()).await;
+    let body =
+        request_body::read_in_turn(app, request, app.config.limits.max_body_bytes, connection.id()).await;
     let body = body.map_err(|error| {
         let cause = fields::invalid(ErrorCode::InvalidForm, error.to_string());
         Box::new(error.finish(reply::error_with(error.status(), &cause)))

@@ -154,7 +154,7 @@ fn stream_events(
             first_message: is_event_stream.then(|| event_stream::first_message(seen)),
             first_index: seen,
             deadline,
-            keep_alive: is_event_stream.then_some(app.config.keep_alive),
+            keep_alive: is_event_stream.then_some(app.config.timeouts.keep_alive),
             trailer: trailer.then(|| Box::new(current_index) as Box<_>),
             cut_off: resumes.then(|| Box::pin(sent_away(app, seen)) as _),
         })

@@ -85,7 +85,7 @@ async fn parse(
         let memory = Box::pin(app.client_memory.for_request(connection.id(), body.len())).await;
         Some(memory.ok_or_else(error::too_many_requests)?)
     };
-    let ops_max = app.config.max_txn_ops;
+    let ops_max = app.config.limits.max_txn_ops;
     app.compute(connection, work, move |_| {
         validate::json_size(&body, ops_max)?;
         json::read_requests(&method, &body)

@@ -182,7 +182,7 @@ impl Reader<'_> {
         // tungstenite keeps a buffer of the size of the largest message.
         let (mut unfinished, mut largest, mut buffer) = (0, 0, vec![0; BUFFER_BYTES]);
         // As with a POST, a request that has begun or that the method needs must arrive in time.
-        let from_now = || Instant::now() + self.app.config.body_timeout;
+        let from_now = || Instant::now() + self.app.config.timeouts.body_timeout;
         let mut is_needed = !self.descriptor.is_client_streaming();
         let mut deadline = from_now();
         loop {

@@ -53,7 +53,7 @@ impl Requests {
             largest: 0,
             memory: Arc::clone(memory),
             counted: None,
-            timeout: config.body_timeout,
+            timeout: config.timeouts.body_timeout,
             deadline: None,
         }
     }

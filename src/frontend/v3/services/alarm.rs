@@ -50,7 +50,7 @@ pub(crate) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::A
 /// Only the edition for etcd 3 asks for a user. A member without a quorum lists what it knows.
 async fn list(call: &Call, kind: i32) -> Result<Vec<pb::AlarmMember>> {
     let member = &call.app.member;
-    if call.app.config.is_etcd3 {
+    if call.app.config.apis.is_etcd3 {
         call.permit(Permit::is_user).await?;
     }
     if member.status().healthy {

@@ -230,7 +230,7 @@ pub(crate) async fn user_revoke_role(
 
 /// Whether the role `root` seems not to exist until it is added.
 fn root_must_be_added(call: &Call) -> bool {
-    call.app.config.is_etcd3
+    call.app.config.apis.is_etcd3
 }
 
 pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Result<pb::AuthRoleAddResponse> {

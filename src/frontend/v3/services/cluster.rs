@@ -52,13 +52,13 @@ async fn change(call: &Call, change: MemberChange) -> Result<Member> {
 }
 
 /// Waits for something that the leader does by itself. Returns `false` after the timeout of requests.
-async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -> bool {
+pub(super) async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -> bool {
     let done = async {
         while !is_done(&call.app.member) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(call.app.config.request_timeout, done).await.is_ok()
+    tokio::time::timeout(call.app.config.timeouts.request_timeout, done).await.is_ok()
 }
 
 /// Needs a user only in the edition for etcd 3. Some older clients ask for the members before they log in.
@@ -69,7 +69,7 @@ pub(crate) async fn member_list(
     if request.linearizable {
         call.app.member.read(Consistency::Linearizable).await?;
     }
-    if call.app.config.is_etcd3 {
+    if call.app.config.apis.is_etcd3 {
         call.permit(Permit::is_user).await?;
     }
     Ok(pb::MemberListResponse { header: call.header(0), members: members(&call) })

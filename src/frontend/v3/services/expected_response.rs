@@ -145,7 +145,7 @@ pub(super) async fn prepare<'a>(
     is_allowed: IsAllowed<'_>,
 ) -> Result<Responder<'a>> {
     let (mut responder, bytes_max) = (Responder::for_result(call), call.response_bytes_max());
-    let keys_max = bytes_max / (PAIR_BYTES + call.app.config.max_body_bytes);
+    let keys_max = bytes_max / (PAIR_BYTES + call.app.config.limits.max_body_bytes);
     if branches.iter().all(|branch| branch.keys_max() <= keys_max) {
         return Ok(responder);
     }

@@ -142,7 +142,7 @@ pub(crate) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) ->
 }
 
 pub(crate) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Encoded> {
-    let txn = validate::txn(&request, call.app.config.max_txn_ops)?;
+    let txn = validate::txn(&request, call.app.config.limits.max_txn_ops)?;
     let ops = validate::total_ops(&request);
     let _memory = (ops > SMALL_TXN_OPS).then(|| call.reserve(ops * OP_BYTES)).transpose()?;
     call.observed.key(first_key(&request));

@@ -20,9 +20,9 @@ pub(crate) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<
     if request.ttl > TTL_MAX {
         return Err(error::etcd(Code::OutOfRange, "too large lease TTL"));
     }
-    let room = timeout(call.app.config.request_timeout, call.app.member.room_for_leases());
+    let room = timeout(call.app.config.timeouts.request_timeout, call.app.member.room_for_leases());
     let _permit = room.await.map_err(|_| error::too_many_requests())?;
-    let ttl = request.ttl.max(ttl_min(call.app.config.election_timeout));
+    let ttl = request.ttl.max(ttl_min(call.app.config.timeouts.election_timeout));
     let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
     let applied = call.write(Command::Grant { id, ttl }, &may_use_leases).await?;
     Ok(pb::LeaseGrantResponse { header: call.header(applied.revision), id, ttl, error: String::new() })
@@ -82,7 +82,7 @@ pub(crate) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Enco
         let visible = view.store.leases().filter(|lease| permit.may_read_lease(&view.store, lease.id));
         let leases: Vec<_> = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
         // A client of etcd 3.7 can rely on a complete list.
-        if call.app.config.is_etcd3 && leases.len() < view.store.lease_count() {
+        if call.app.config.apis.is_etcd3 && leases.len() < view.store.lease_count() {
             return Err(error::of_store(Error::PermissionDenied));
         }
         Ok(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })

@@ -16,12 +16,14 @@ use xxhash_rust::xxh3::Xxh3;
 
 pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
     // Some clients, such as RabbitMQ, ask before they log in. etcd 3.4 answers them, and etcd 3.7 does not.
-    if call.app.config.is_etcd3 {
+    if call.app.config.apis.is_etcd3 {
         call.permit(|permit| permit.is_user() || permit.auth.roles.contains_key(GUEST)).await?;
     }
     let (status, summary) = (call.app.member.status(), call.app.member.summary());
-    let problems =
-        (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.member.refusal());
+    let problems = (status.condition.leader == 0)
+        .then_some(BackendError::NoLeader)
+        .into_iter()
+        .chain(call.app.member.refusal());
     let alarms = super::alarm::active(&status).into_iter().map(|alarm| match alarm.member_id {
         0 => format!("alarm:{} ", alarm.alarm().as_str_name()),
         id => format!("memberID:{id} alarm:{} ", alarm.alarm().as_str_name()),
@@ -31,7 +33,7 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
     // Clients refuse versions that they find too old, but none chooses its API by this one.
     let version = EtcdVersion::EDITION;
     // An entry of etcd has one write at most. So scripts take its index for an upper bound of the revision.
-    let index_min = if call.app.config.is_etcd3 { summary.revision.unsigned_abs() } else { 0 };
+    let index_min = if call.app.config.apis.is_etcd3 { summary.revision.unsigned_abs() } else { 0 };
     Ok(pb::StatusResponse {
         header: call.header(summary.revision),
         version: version.server.to_owned(),
@@ -39,10 +41,10 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
         db_size_quota: call.app.member.quota_bytes().map_or(-1, u64::cast_signed),
         db_size: size,
         db_size_in_use: size,
-        leader: status.leader,
-        raft_index: status.commit.max(index_min),
-        raft_term: status.term,
-        raft_applied_index: status.applied.max(index_min),
+        leader: status.condition.leader,
+        raft_index: status.condition.committed.max(index_min),
+        raft_term: status.condition.term,
+        raft_applied_index: status.condition.applied.max(index_min),
         errors: problems.map(|problem| problem.to_string()).chain(alarms).collect(),
         is_learner: summary.members.get(&status.id).is_some_and(|member| member.learner),
         downgrade_info: Some(pb::DowngradeInfo::default()),
@@ -52,7 +54,7 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
 /// Has nothing to do, because each checkpoint is a new file. etcd's response has no header.
 pub(crate) async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
     call.permit(Permit::is_root).await?;
-    Ok(pb::DefragmentResponse { header: call.current_header().filter(|_| !call.app.config.is_etcd3) })
+    Ok(pb::DefragmentResponse { header: call.current_header().filter(|_| !call.app.config.apis.is_etcd3) })
 }
 
 /// Always fails, because the data directory has no format of etcd. Invalid requests get the errors of etcd.
@@ -130,14 +132,14 @@ pub(crate) async fn move_leader(
     gate::root(&call.app, &call.caller).await?;
     let (member, target) = (&call.app.member, request.target_id);
     let status = member.status();
-    if status.leader != status.id {
+    if status.condition.leader != status.id {
         return Err(error::precondition("not leader"));
     }
     if member.summary().members.get(&target).is_none_or(|member| member.learner) {
         return Err(error::precondition("bad leader transferee"));
     }
     member.move_leader(target)?;
-    if !wait_until(&call, |member| member.status().leader == target).await {
+    if !wait_until(&call, |member| member.status().condition.leader == target).await {
         return Err(BackendError::Timeout.into());
     }
     Ok(pb::MoveLeaderResponse { header: call.current_header() })

@@ -339,7 +339,7 @@ impl Drop for Waiter {
                 if !is_transient || call.app.shutdown.is_cancelled() {
                     return;
                 }
-                tokio::time::sleep(call.app.config.election_timeout).await;
+                tokio::time::sleep(call.app.config.timeouts.election_timeout).await;
             }
         });
     }

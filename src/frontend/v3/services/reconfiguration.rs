@@ -24,7 +24,7 @@ enum Connection {
 
 /// Fails if the cluster is not healthy enough for a change.
 pub(super) fn check(call: &Call, change: &MemberChange) -> Result<()> {
-    if !call.app.config.needs_stable_peers {
+    if !call.app.config.apis.needs_stable_peers {
         return Ok(());
     }
     let member = &call.app.member;

@@ -323,7 +323,7 @@ fn dialable(listen: &[HttpUrl], host: &str) -> Vec<HttpUrl> {
 /// The default name of a member with `-discovery`: its peer address, which is unique in the cluster
 /// and the same at every start.
 fn default_name(peer_urls: &[HttpUrl]) -> String {
-    let address = peer_urls.first().map(HttpUrl::listen_address).unwrap_or_default();
+    let address = peer_urls.first().map_or_default(HttpUrl::listen_address);
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
     address.chars().map(plain).collect::<String>().trim_matches('-').to_owned()
 }

@@ -203,7 +203,7 @@ pub(crate) fn retired_incarnations(dir: &DataDir) -> Result<BTreeSet<u64>, Stora
 
 async fn warn_without_state(handle: Handle, founder: u64) {
     sleep(FOUNDER_WAIT).await;
-    if handle.summary().raft_index == 0 && handle.status().leader == 0 {
+    if handle.summary().raft_index == 0 && handle.status().condition.leader == 0 {
         tracing::warn!(
             "still waiting for the data of etcd from the member {founder:x}, which has the newest log; see its log. \
              Only if its data directory is lost, run `quorate swap back` on all others, and start them again"

@@ -57,8 +57,7 @@ impl Waiting {
     /// The value of this process's key in the queue: `HOST:PID`, and with `--at-least` its start time.
     pub(crate) fn own_name(&self) -> String {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let since =
-            self.run_time.map(|_| format!("{SINCE}{}", show_time(self.started_ms))).unwrap_or_default();
+        let since = self.run_time.map_or_default(|_| format!("{SINCE}{}", show_time(self.started_ms)));
         format!("{host}:{}{since}", std::process::id())
     }
 

@@ -14,6 +14,7 @@ use crate::tools::ctl::error::{BAD_CONNECTION, Error, FAILED, Result};
 use crate::tools::ctl::methods::{LEASE_REVOKE, RANGE, TXN};
 use crate::tools::ctl::settings::COMMAND_TIMEOUT;
 use crate::tools::lookup::DOWN;
+use crate::v3_client::Cause;
 use crate::v3_client::{Caller as _, Registration};
 use bytes::Bytes;
 use std::time::Duration;
@@ -54,8 +55,7 @@ async fn run(context: &Context<'_>) -> Result {
     // A wrong password or certificate must end the command. An outage must not.
     let probe = pb::RangeRequest { key: bytes(key), serializable: true, ..Default::default() };
     if let Err(error) = calls.call::<pb::RangeResponse>(RANGE.path, RANGE.kind, &probe).await
-        && (error.is("authentication failed, invalid user ID or password")
-            || crate::tls::is_explained(&error.text))
+        && (error.is("authentication failed, invalid user ID or password") || error.cause == Cause::Tls)
     {
         return Err(error.with_code(BAD_CONNECTION));
     }

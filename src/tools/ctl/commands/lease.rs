@@ -176,7 +176,7 @@ async fn keep_alive(context: &Context<'_>) -> Result {
     let first = cluster.call_within(renewal, cluster.limit(methods::LEASE_GRANT)).await;
     let first = first.map_err(|error| error.with_code(BAD_CONNECTION))?;
     let mut lease = Lease::confirmed(id, first.decode::<pb::LeaseKeepAliveResponse>()?.ttl, started);
-    let mut renewed = Some(first).filter(|_| !lease.ttl.is_zero());
+    let mut renewed = (!lease.ttl.is_zero()).then_some(first);
     while let Some(reply) = renewed {
         let pb::LeaseKeepAliveResponse { header, id, ttl } = reply.decode()?;
         if printer.is_text() {

@@ -1,7 +1,7 @@
 //! `watch`: prints changes, and can run a program for each.
 
 use super::keys;
-use crate::net::bootstrap::Anchor;
+use crate::history::Anchor;
 use crate::net::watch_position::{bootstrapped_again, gone_back};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
@@ -120,7 +120,7 @@ pub(super) async fn follow(
     progress: Option<watch::Receiver<()>>,
     mut receive: impl AsyncFnMut(&Reply, &pb::WatchResponse) -> Result,
 ) -> Result<Ended> {
-    let mut anchor = Anchor::new(cluster.bootstrap());
+    let mut anchor = Anchor::new(cluster.history_id());
     loop {
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(request.clone()));
         let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
@@ -148,7 +148,7 @@ pub(super) async fn follow(
             let (revision, next) =
                 (response.header.unwrap_or_default().revision, &mut request.start_revision);
             // After a restore, the response that follows the first one usually says that the history is compacted.
-            if anchor.has_moved(cluster.bootstrap()) && !response.created {
+            if anchor.has_moved(cluster.history_id()) && !response.created {
                 return Ok(Ended::GoneBack(Error::new(FAILED, bootstrapped_again("revision", seen))));
             }
             if !response.created {

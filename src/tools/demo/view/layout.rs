@@ -137,7 +137,7 @@ fn watchers(state: &State) -> Vec<Line> {
         format!("   {} at m{}: {} events{errors}", i + 1, log.member + 1, log.indexes.len())
     });
     let mut lines = vec![heading(&format!(" WATCHERS{}", counts.collect::<String>()))];
-    let recent = state.watchers.first().map(|log| log.recent.iter()).unwrap_or_default();
+    let recent = state.watchers.first().map_or_default(|log| log.recent.iter());
     for (index, event) in recent.rev().take(MAX_EVENTS).rev() {
         let style = if event.starts_with("expire") { Style::Bad } else { Style::Plain };
         lines.push(vec![(Style::Dim, format!(" {index:>6}  ")), (style, event.clone())]);

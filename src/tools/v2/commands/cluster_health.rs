@@ -1,13 +1,13 @@
 //! `cluster-health`: checks the health of every member, and that all of them are one cluster.
 
-use crate::net::bootstrap::Bootstrap;
+use crate::net::bootstrap;
 use crate::net::target_member::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
 use crate::tools::cli::flags::Flag;
 use crate::tools::v2::command::{Command, Context};
 use crate::tools::v2::connect;
-use crate::v2_client::{Client, Error, Member};
+use crate::v2_client::{Client, Error, FailureKind, Member};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use reqwest::Method;
@@ -133,7 +133,7 @@ async fn check_member(
             }
             Err(error) => {
                 let reason = reason(&shown, &error);
-                *has_other_cluster |= reason.contains(crate::v2_client::OTHER_CLUSTER);
+                *has_other_cluster |= error.count_failures(FailureKind::OtherCluster) > 0;
                 writeln!(out, "failed to check the health of member {id} on {shown}: {reason}")?;
             }
         }
@@ -160,7 +160,7 @@ async fn are_twins(answering: &[Asked]) -> io::Result<bool> {
     let ask = async |Asked { client, url, label }: &Asked| {
         let sent = client.send_raw(Method::GET, url, ("/v2/members", ""), Bytes::new());
         let response = tokio::time::timeout(BOOTSTRAP_TIMEOUT, sent).await.ok()?.ok()?.ok()?;
-        Some((Bootstrap::shown_in(response.headers())?.id, printable(label).into_owned()))
+        Some((bootstrap::shown_in(response.headers())?.bootstrap, printable(label).into_owned()))
     };
     let shown: Vec<_> = join_all(answering.iter().map(ask)).await.into_iter().flatten().collect();
     let differ = shown.iter().any(|(id, _)| *id != shown[0].0);

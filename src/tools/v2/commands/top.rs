@@ -105,7 +105,7 @@ async fn ask(client: &Client, member: &Member, ways: &[Way]) -> Result<Activity,
     };
     let activity = async { client.on_way(way)?.activity(&way.url).await };
     activity.await.map_err(|error| match error {
-        Error::Cluster(failures) => failures.first().map(ToString::to_string).unwrap_or_default(),
+        Error::Cluster(failures) => failures.first().map_or_default(ToString::to_string),
         other => other.to_string(),
     })
 }

@@ -27,7 +27,7 @@ pub(crate) fn open_snapshot(path: &Path, checks_hash: bool) -> Result<(Records, 
     let file = named_file::open(path, Access::Seek).map_err(failed)?;
     let (found, expected) = hashes(&file, checks_hash).map_err(failed)?;
     if checks_hash && found.as_ref() != expected {
-        let (expected, found) = (hex(&expected), hex(found.as_ref()));
+        let (expected, found) = (hex::encode(&expected), hex::encode(found));
         return Err(BackupError::WrongHash { path: path.to_owned(), expected, found });
     }
     let checksum = found.as_ref().get_u64();
@@ -79,14 +79,10 @@ fn hashes(mut file: &File, verifies: bool) -> io::Result<(Digest, Vec<u8>)> {
     Ok((hash, expected))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
-}
-
 /// The records that a Quorate cluster has saved, with the values from etcd's bucket.
 fn own_records(mut database: Database) -> io::Result<Converted> {
     let mut pairs = database.file.bucket(OWN_BUCKET)?;
-    let head: Record = decode(pairs.next().transpose()?.map(|pair| pair.value).unwrap_or_default())?;
+    let head: Record = decode(pairs.next().transpose()?.map_or_default(|pair| pair.value))?;
     match &head.body {
         Some(Body::Head(head)) if head.command_version > COMMAND_VERSION => {
             return Err(io::Error::other("it was written by a newer version of quorate; use that version"));

@@ -5,7 +5,7 @@ use super::*;
 use crate::store::Key;
 use raft::eraftpb::{Message, MessageType};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Copies a member's disk.
 pub(super) fn copy(net: &Net, id: u64) -> Recovered {

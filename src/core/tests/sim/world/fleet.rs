@@ -106,7 +106,7 @@ impl World {
             entry.index > self.votes.applied() && entry.get_entry_type() != EntryType::EntryNormal
         };
         let is_changing = |member: &Member| {
-            let in_memory = member.replica.as_ref().map(Replica::log_entries).unwrap_or_default();
+            let in_memory = member.replica.as_ref().map_or_default(Replica::log_entries);
             member.disk.entries().iter().chain(&in_memory).any(is_open)
         };
         let voters = &self.votes.membership().voters;

@@ -192,7 +192,7 @@ impl World {
         }
         let answered: Vec<u64> = reports.iter().map(|(from, _)| *from).collect();
         // A closed port fails at once, but a silent machine delays the end. `lies` cannot follow surveys that overlap.
-        let asked = self.members[at].replica.as_ref().map(Replica::surveyed).unwrap_or_default();
+        let asked = self.members[at].replica.as_ref().map_or_default(Replica::surveyed);
         let is_late = !self.options.faulty_follower
             && asked.iter().any(|id| !answered.contains(id))
             && self.rng.random_range(0..2) == 0;

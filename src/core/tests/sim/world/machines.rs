@@ -147,8 +147,7 @@ impl World {
     pub(super) fn judgement_of(&self, id: u64, at: usize) -> Option<Judgement> {
         let member = &self.members[(id - 1) as usize];
         let request = self.request_of(id, if member.run > 0 { member.incarnation } else { 0 });
-        let lineage =
-            self.machines.processes.get(&id).map(|process| process.lineage.clone()).unwrap_or_default();
+        let lineage = self.machines.processes.get(&id).map_or_default(|process| process.lineage.clone());
         Some(self.door(at)?.judge(&JoinRequest { lineage, ..request }))
     }
 

@@ -119,7 +119,7 @@ impl World {
             highest: LogPosition { term: hard_state.term, ..state.applied },
             recovery: self.rng.random_range(1..=u64::MAX),
             invites,
-            answering_urls: plan.map(|survivors| survivors.answering_urls).unwrap_or_default(),
+            answering_urls: plan.map_or_default(|survivors| survivors.answering_urls),
         };
         let (alone, recovery) = survivor.continue_alone(state);
         self.trace.note_debug(self.now, at, &recovery);

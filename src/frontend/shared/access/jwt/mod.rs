@@ -120,8 +120,10 @@ fn keys(
 ) -> Result<(Option<EncodingKey>, DecodingKey), String> {
     let families = [AlgorithmFamily::Rsa, AlgorithmFamily::Ec, AlgorithmFamily::Ed];
     let Some(family) = families.into_iter().find(|family| family.algorithms().contains(&algorithm)) else {
-        let secret = private.filter(|secret| !secret.is_empty()).ok_or("priv-key is missing")?;
-        return Ok((Some(EncodingKey::from_secret(&secret)), DecodingKey::from_secret(&secret)));
+        let secret = private.unwrap_or_default();
+        let keys = EncodingKey::from_secret(&secret).ok().zip(DecodingKey::from_secret(&secret).ok());
+        let (encoding, decoding) = keys.ok_or("priv-key is missing")?;
+        return Ok((Some(encoding), decoding));
     };
     let (private, public) = read_pem(private, public)?;
     let public = decoding_key(family, &public).map_err(invalid)?;

@@ -4,16 +4,16 @@
 use jsonwebtoken::Algorithm::{
     self, ES256, ES384, EdDSA, HS256, HS384, HS512, PS256, PS384, PS512, RS256, RS384, RS512,
 };
-use jsonwebtoken::crypto::{CryptoProvider, JwkUtils, JwtSigner, JwtVerifier};
+use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::signature::{Error, Signer, Verifier};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{self as schemes, EcdsaKeyPair, Ed25519KeyPair, RsaKeyPair, UnparsedPublicKey};
 
 static PROVIDER: CryptoProvider = CryptoProvider {
-    signer_factory: |algorithm, key| Ok(Box::new(Key(*algorithm, key.inner().to_vec()))),
-    verifier_factory: |algorithm, key| Ok(Box::new(Key(*algorithm, key.as_bytes().to_vec()))),
-    jwk_utils: JwkUtils::new_unimplemented(),
+    signer_factory: |algorithm, key| Ok(Box::new(Key(*algorithm, key.as_bytes().to_vec()))),
+    verifier_factory: |algorithm, key| Ok(Box::new(Key(*algorithm, key.try_get_as_bytes()?.to_vec()))),
+    key_utils: KeyUtils::new_unimplemented(),
 };
 
 pub(super) fn install() {
@@ -55,6 +55,7 @@ impl Key {
             EdDSA => Some(
                 Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.1).ok()?.sign(message).as_ref().to_vec(),
             ),
+            _ => None,
         }
     }
 }
@@ -84,6 +85,7 @@ impl Verifier<Vec<u8>> for Key {
             ES256 => public(&schemes::ECDSA_P256_SHA256_FIXED),
             ES384 => public(&schemes::ECDSA_P384_SHA384_FIXED),
             EdDSA => public(&schemes::ED25519),
+            _ => return Err(Error::new()),
         };
         verified.map_err(|_| Error::new())
     }

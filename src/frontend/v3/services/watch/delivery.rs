@@ -116,7 +116,7 @@ impl Delivery {
             return buffer.push(response, &call.format).map(|()| Rendered::Complete);
         }
         let bytes_max =
-            if options.fragment { call.app.config.max_body_bytes } else { call.response_bytes_max() };
+            if options.fragment { call.app.config.limits.max_body_bytes } else { call.response_bytes_max() };
         let (events, fragment) = self.next_events(options, bytes_max);
         if events.is_empty() {
             return Ok(Rendered::Nothing);

@@ -38,7 +38,7 @@ const NO_ID: i64 = -1;
 /// The minimum of etcd.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Keeps the timer from overflowing.
-const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_hours(8760);
 
 /// Estimated memory of a watch without its keys, here and in the member, in bytes.
 const WATCH_BYTES: usize = 1024;
@@ -53,7 +53,7 @@ fn interruption(call: &Call) -> Interrupted {
 
 pub(crate) fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Messages<Encoded> {
     let interval =
-        call.app.config.watch_progress_interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
+        call.app.config.timeouts.watch_progress_interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
     let mut progress_timer = tokio::time::interval(interval);
     progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     progress_timer.reset();

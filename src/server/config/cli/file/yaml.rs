@@ -1,4 +1,6 @@
 //! Reads YAML into a tree of texts, lists and maps, with aliases and merge keys resolved.
+//!
+//! The loaders for serde would turn `007` into a number, and a name or a password must keep its spelling.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 use std::collections::{HashMap, HashSet};

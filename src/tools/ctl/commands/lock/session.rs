@@ -81,7 +81,7 @@ impl<'a> Session<'a> {
 
 impl HeldLock for Session<'_> {
     fn key(&self) -> OsString {
-        self.keys.last().map(|pair| OsString::from_vec(pair.key.to_vec())).unwrap_or_default()
+        self.keys.last().map_or_default(|pair| OsString::from_vec(pair.key.to_vec()))
     }
 
     fn fencing_token(&self) -> u64 {

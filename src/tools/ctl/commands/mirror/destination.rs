@@ -3,6 +3,7 @@
 //! Any address can lead to the source: a load balancer can be changed, and two sites with the same settings announce
 //! the same names. So the mirror examines each new connection, and sends its writes on no other one.
 
+use crate::history::{HistoryId, Relation};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_warning;
 use crate::tools::ctl::cluster::Cluster;
@@ -11,7 +12,7 @@ use crate::tools::ctl::error::{Error, FAILED, Result};
 use crate::tools::ctl::methods::{
     LEASE_GRANT, LEASE_REVOKE, LEASE_TIME_TO_LIVE, Method, RANGE, Reply, patient,
 };
-use crate::v3_client::{Call, Connection, Kind};
+use crate::v3_client::{Call, Cause, Connection, Kind};
 use bytes::Bytes;
 use prost::Message;
 
@@ -39,9 +40,9 @@ impl<'a> Destination<'a> {
         Self { cluster, source, source_key, may_be_source, is_within_source: None, examined: None }
     }
 
-    /// The bootstrap or the latest recovery of the destination, if it has shown one.
-    pub(super) async fn history(&self) -> Result<Option<u64>> {
-        Ok(self.cluster.connect().await?.bootstrap.map(|bootstrap| bootstrap.latest))
+    /// The history of the destination, if it has shown one.
+    pub(super) async fn history(&self) -> Result<Option<HistoryId>> {
+        Ok(self.cluster.connect().await?.history_id)
     }
 
     pub(super) async fn write(&mut self, method: Method, request: &impl Message) -> Result {
@@ -84,11 +85,10 @@ impl<'a> Destination<'a> {
 
     /// Returns `None` if the connection has ended before the answer was known.
     async fn leads_to_source(&self, connection: &Connection) -> Result<Option<bool>> {
-        match (connection.bootstrap, self.source.connect().await?.bootstrap) {
-            (Some(own), Some(source)) if own == source => Ok(Some(true)),
-            (Some(own), Some(source)) if own.id != source.id => Ok(Some(false)),
-            // One side shows no bootstrap, or was recovered from the data of the other one.
-            _ => self.shares_leases_with_source(connection).await,
+        match Relation::between(connection.history_id, self.source.connect().await?.history_id) {
+            Relation::Same => Ok(Some(true)),
+            Relation::Other => Ok(Some(false)),
+            Relation::Recovered | Relation::Unknown => self.shares_leases_with_source(connection).await,
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> Destination<'a> {
         let call =
             Call { connection: Some(connection.clone()), ..Call::new(method.path, method.kind, request) };
         match self.cluster.call_within(call, self.cluster.limit(method)).await {
-            Err(error) if error.text == Connection::ENDED => Ok(None),
+            Err(error) if error.cause == Cause::ConnectionEnded => Ok(None),
             reply => reply.map(Some),
         }
     }

@@ -4,7 +4,7 @@ mod destination;
 
 use super::watch::{self, Ended};
 use crate::embed::v3::Keys;
-use crate::net::bootstrap::Anchor;
+use crate::history::{Anchor, Relation};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::mvccpb::{Event, KeyValue, event::EventType};
@@ -74,6 +74,8 @@ struct Mirror<'a> {
     source_id: u64,
     /// The bootstrap or recovery that has received the copy.
     destination_anchor: Anchor,
+    /// Whether the copy has ended because the destination has another history.
+    has_new_destination: bool,
 }
 
 async fn run(context: &Context<'_>) -> Result {
@@ -101,6 +103,7 @@ async fn run(context: &Context<'_>) -> Result {
         source_anchor: Anchor::new(None),
         source_id: 0,
         destination_anchor: Anchor::new(None),
+        has_new_destination: false,
     };
     let mut copy = Box::pin(mirror.run(line.flags.int("rev")));
     loop {
@@ -137,11 +140,12 @@ impl Mirror<'_> {
     /// Only returns with an error.
     async fn run(&mut self, from: i64) -> Result {
         self.destination.connect().await?;
-        self.source_anchor = Anchor::new(self.source.bootstrap());
+        self.source_anchor = Anchor::new(self.source.history_id());
         loop {
             self.destination_anchor = Anchor::new(self.destination.history().await?);
             match self.copy(from).await {
-                Err(error) if error.text == NEW_DESTINATION => {
+                Err(_) if self.has_new_destination => {
+                    self.has_new_destination = false;
                     print_warning(&format!(
                         "{NEW_DESTINATION}; copying again from the start. Deleted keys that it has got back stay"
                     ));
@@ -153,7 +157,7 @@ impl Mirror<'_> {
 
     /// Only returns with an error.
     async fn copy(&mut self, from: i64) -> Result {
-        let history = self.source.connect().await?.bootstrap;
+        let history = self.source.connect().await?.history_id;
         let copied = if from > 1 { 0 } else { self.copy_keys().await? };
         let (source, start_revision) = (self.source, from.max(copied + 1));
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
@@ -166,15 +170,17 @@ impl Mirror<'_> {
             Ended::Refused(error) => error,
             Ended::GoneBack(error) => source_lost(&error.text),
             // A restore and a recovery skip revisions, and may have lost changes.
-            Ended::Compacted(..) => match history.zip(source.connect().await?.bootstrap) {
-                Some((before, now)) if before != now => source_lost(watch::COMPACTED),
-                _ => Error::new(FAILED, watch::COMPACTED),
-            },
+            Ended::Compacted(..)
+                if Relation::between(history, source.connect().await?.history_id).has_diverged() =>
+            {
+                source_lost(watch::COMPACTED)
+            }
+            Ended::Compacted(..) => Error::new(FAILED, watch::COMPACTED),
         })
     }
 
     fn has_other_source(&mut self) -> bool {
-        self.source_anchor.has_moved(self.source.bootstrap())
+        self.source_anchor.has_moved(self.source.history_id())
     }
 
     /// Fails if a response comes from another cluster than the first one did.
@@ -194,7 +200,9 @@ impl Mirror<'_> {
     async fn write(&mut self, method: Method, request: &impl prost::Message, changes: usize) -> Result {
         self.destination.write(method, request).await?;
         self.copied.set(self.copied.get() + changes as u64);
-        if self.destination_anchor.has_moved(self.destination.history().await?) {
+        self.has_new_destination =
+            self.destination_anchor.relation(self.destination.history().await?).has_diverged();
+        if self.has_new_destination {
             return Err(Error::new(FAILED, NEW_DESTINATION));
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! `role add`, `get`, `list`, `remove`, `grant` and `revoke`.
 
 use super::{client, failure, no_arguments, report};
+use crate::text::go::clean_path;
 use crate::tools::cli::failure::Failure;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::terminal;
@@ -86,7 +87,7 @@ fn rights(context: &Context<'_>) -> Result<Role, Failure> {
     if path.is_empty() {
         return Err(failure("No path specified; please use `--path`"));
     }
-    let canonical = canonical(path);
+    let canonical = String::from_utf8_lossy(&clean_path(path.as_bytes())).into_owned();
     if canonical != path {
         return Err(failure(format_args!("Not canonical path; please use `--path={canonical}`")));
     }
@@ -96,20 +97,6 @@ fn rights(context: &Context<'_>) -> Result<Role, Failure> {
     }
     let patterns = |given: bool| if given { vec![path.to_owned()] } else { Vec::new() };
     Ok(Role { name: name(context)?.to_owned(), read: patterns(read || both), write: patterns(write || both) })
-}
-
-/// Returns an absolute path without `//`, `.` and `..`. Keeps a slash at the end.
-fn canonical(path: &str) -> String {
-    let mut segments: Vec<&str> = Vec::new();
-    for segment in path.split('/') {
-        match segment {
-            "" | "." => {}
-            ".." => drop(segments.pop()),
-            other => segments.push(other),
-        }
-    }
-    let slash = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    format!("/{}{slash}", segments.join("/"))
 }
 
 /// Returns the pattern without its `*` if it also covers keys beside a directory.
@@ -136,14 +123,4 @@ async fn revoke(context: &Context<'_>) -> Result<(), Failure> {
     let client = client(context).await?;
     client.role(&rights.name).await.map_err(failure)?;
     report(client.role_revoke(&rights).await, format_args!("Role {} updated", rights.name))
-}
-
-#[cfg(test)]
-#[test]
-fn paths_are_made_canonical() {
-    for (path, expected) in
-        [("a", "/a"), ("/a//*", "/a/*"), ("/a/", "/a/"), ("/", "/"), ("/../a/./b", "/a/b"), ("/*", "/*")]
-    {
-        assert_eq!(canonical(path), expected, "{path}");
-    }
 }
