@@ -217,11 +217,13 @@ def image(programs, tree, arch, version, epoch, level, is_etcd3=False):
     layer.add("usr/bin/quorate", (programs / "quorate").read_bytes())
     for name in ("copyright", "NOTICES.gz"):
         layer.add(f"usr/share/doc/quorate/{name}", (tree / "usr/share/doc/quorate" / name).read_bytes(), 0o644)
-    libraries = sorted({path for name in ("quorate", "etcdctl") for path in shared_libraries(programs / name)})
-    for directory in sorted({str(parent).lstrip("/") for path in libraries for parent in path.parents} - {"", "usr"}):
+    libraries = {path for name in ("quorate", "etcdctl") for path in shared_libraries(programs / name)}
+    # The image has no ld.so.conf, so the library of a compiler outside the system needs one of the default directories.
+    places = {path if re.match(r"(/usr)?/lib", str(path)) else pathlib.Path("/lib", path.name): path for path in libraries}
+    for directory in sorted({str(parent).lstrip("/") for place in places for parent in place.parents} - {"", "usr"}):
         layer.add(directory)
-    for path in libraries:
-        layer.add(str(path).lstrip("/"), path.read_bytes())
+    for place, path in sorted(places.items()):
+        layer.add(str(place).lstrip("/"), path.read_bytes())
     for package in ("libc6", "libgcc-s1") if libraries else ():
         for licence in pathlib.Path("/usr/share/doc", package).glob("copyright"):
             layer.add(f"usr/share/doc/quorate/copyright-{package}", licence.read_bytes(), 0o644)

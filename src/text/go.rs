@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::time::Duration;
+use unicode_general_category::get_general_category;
 
 /// Escapes, and the bytes that they stand for.
 pub(crate) const ESCAPES: [(u8, u8); 9] = [
@@ -37,12 +38,9 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     text + "\""
 }
 
+/// Letters, marks, numbers, punctuation, symbols and the ASCII space.
 fn is_printable(c: char) -> bool {
-    if c.is_ascii() {
-        return !c.is_ascii_control();
-    }
-    // Rust escapes the same categories as Go, and also a combining mark at the start of a text.
-    format!("a{c}").escape_debug().count() == 2
+    c == ' ' || !get_general_category(c).abbreviation().starts_with(['C', 'Z'])
 }
 
 /// Formats a duration: `1.5ms`, `2m3s`.

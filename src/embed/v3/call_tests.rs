@@ -40,8 +40,6 @@ const RELEASED: &[(Code, &str, &str)] = &[
     (Unavailable, "this feature is disabled until the upgrade is finished: etcdctl upgrade finish", "Invalid Invalid"),
     (Unavailable, "this cluster copies the keys of an etcd; the v3 API starts after the cut-over", "Unavailable Unavailable"),
     (Unavailable, "the v3 API is off until a majority has started and any upgrade or migration is finished: quorate ctl upgrade finish", "Unavailable Unavailable"),
-    (Unavailable, "the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish", "Unavailable Unavailable"),
-    (Unavailable, "the v3 API is off until all members have started and any upgrade or migration is finished: etcdctl upgrade finish", "Unavailable Unavailable"),
 ];
 
 fn status(code: Code, text: &str) -> Status {

@@ -151,7 +151,9 @@ async fn undo(args: &Args) -> Result<(), Failure> {
     // The history may be compacted at any time, so only the plan keeps the old values safe.
     let path = &match &args.plan {
         Some(path) => path.clone(),
-        None => tempfile::Builder::new().prefix("quorate-undo-").suffix(".plan").tempfile()?.keep()?.1,
+        None => {
+            tempfile::Builder::new().prefix("quorate-undo-").suffix(".plan").tempfile()?.path().to_owned()
+        }
     };
     plan::save(path, &batches)?;
     say(&format!("If this is interrupted, continue with: {}", applying(args, path)))?;

@@ -220,7 +220,8 @@ fn a_removed_voter_reports_the_commit_of_its_removal_when_it_refuses_a_vote() {
     assert_eq!(net.members[&leaves].status().leader, 0);
     // Crash the remaining member. Its disk has the log up to the change, but an older commit index.
     let term = net.members[&stays].status().term;
-    let state = State::founding(7, BTreeMap::from([(1, info(1)), (2, info(2))]), LIMITS);
+    let state =
+        super::net::bootstrapped(State::founding(7, BTreeMap::from([(1, info(1)), (2, info(2))]), LIMITS));
     let entries = log.into_iter().filter(|entry| entry.index <= change).collect();
     let hard_state = HardState { term, vote: stays, commit: before, ..HardState::default() };
     net.slow.clear();
@@ -459,7 +460,7 @@ fn a_replay_results_in_the_same_state() {
     net.change(1, MemberChange::Remove { id: 2 }).unwrap();
     assert!(net.write(1, "v"));
     assert_eq!(net.members[&1].log_entries(), [], "no other member can need them");
-    let mut replayed = State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS);
+    let mut replayed = super::net::bootstrapped(State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS));
     replayed.replay(&net.written(1)).unwrap();
     let state = net.members[&1].state();
     assert_eq!((&replayed.members, &replayed.removed), (&state.members, &state.removed));

@@ -13,7 +13,7 @@ const MS: Duration = Duration::from_millis(1);
 
 fn founding() -> State {
     let infos = (1..=3).map(|id| (id, MemberInfo::default()));
-    State::founding(7, infos.collect(), LIMITS)
+    super::net::bootstrapped(State::founding(7, infos.collect(), LIMITS))
 }
 
 fn start(recovered: Recovered) -> Replica {
@@ -37,7 +37,6 @@ fn start(recovered: Recovered) -> Replica {
 
 /// Starts a founding member with an empty log.
 fn start_founding(state: State) -> Replica {
-    let state = super::net::bootstrapped(state);
     let hard_state = HardState { term: 1, commit: 1, ..HardState::default() };
     let base = LogPosition::FOUNDING;
     start(Recovered { state, base, entries: vec![], hard_state, clock: None, lost_entries: false })
@@ -337,7 +336,7 @@ fn a_key_does_not_expire_a_fraction_of_a_millisecond_early() {
     let micros = Duration::from_micros;
     for part in [0, 1, 500, 999] {
         let infos = BTreeMap::from([(1, MemberInfo::default())]);
-        let mut replica = start_founding(State::founding(7, infos, LIMITS));
+        let mut replica = start_founding(super::net::bootstrapped(State::founding(7, infos, LIMITS)));
         confirm(&mut replica, Duration::ZERO);
         let set = micros(10_000 + part);
         let (key, value) = (crate::store::Key::parse(b"/k"), "v".into());
@@ -361,7 +360,7 @@ fn a_key_does_not_expire_a_fraction_of_a_millisecond_early() {
 /// Returns a leader whose only follower is a standby, member 2, with the complete log.
 fn leader_of_a_standby() -> Replica {
     let infos = (1..=2).map(|id| (id, MemberInfo { standby: id == 2, ..MemberInfo::default() }));
-    let mut state = State::founding(7, infos.collect(), LIMITS);
+    let mut state = super::net::bootstrapped(State::founding(7, infos.collect(), LIMITS));
     state.membership = raft::eraftpb::ConfState::from((vec![1], vec![2]));
     let mut replica = start_only_voter(state);
     confirm(&mut replica, MS);

@@ -1,11 +1,11 @@
 //! The log that is applied at a start has the same effects as in a running member.
 
-use super::net::{LIMITS, Net, add, info};
+use super::net::{LIMITS, Net, add, bootstrapped, info};
 use super::*;
 use raft::eraftpb::{Entry, HardState};
 
 fn replay(id: u64, log: &[Entry], commit: u64, held_bytes: u64) -> Recovered {
-    let state = State::founding(7, BTreeMap::from([(5, info(5))]), LIMITS);
+    let state = bootstrapped(State::founding(7, BTreeMap::from([(5, info(5))]), LIMITS));
     let hard_state = HardState { commit, ..HardState::default() };
     let mut replay = Replay::new(id, state, LogPosition::FOUNDING, hard_state, held_bytes);
     for entry in log {

@@ -38,7 +38,7 @@ const NO_ID: i64 = -1;
 /// The minimum of etcd.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Keeps the timer from overflowing.
-const PROGRESS_INTERVAL_MAX: Duration = Duration::from_hours(8760);
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Estimated memory of a watch without its keys, here and in the member, in bytes.
 const WATCH_BYTES: usize = 1024;
