@@ -115,8 +115,8 @@ def whole_cluster(ctx):
         member.kill()
     restart(others)
     expect_writes(ctx, others, 429, 507)
-    refused = attempt(others[0], "maintenance/alarm", change("ACTIVATE", "CORRUPT"), timeout=30)
-    expect("has not responded" in refused.text, f"an alarm while the version of a member is unknown: {refused.text}")
+    expect(alarm(others[0], "ACTIVATE", "CORRUPT"), "no alarm is raised while a member is down")
+    expect(alarm(others[0], "DEACTIVATE", "CORRUPT"), "no alarm is disarmed while a member is down")
     expect_equal(etcdctl(ctx, others, "alarm", "disarm").split(), ["memberID:7", "alarm:NOSPACE"], "what is disarmed")
     expect_writes(ctx, others, 200, 200)
 

@@ -11,7 +11,7 @@ from manual import blocks
 from operating import PATIENCE, Client, answer_on_terminal, endpoints, put_op, quorate, shell_settings, timestamp
 
 # What differs from run to run: times, IDs and names of temporary files, versions, round trips, and sizes with a unit.
-VARYING = r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{8,16}\b|(?<![\d.])\d+\.\d+\.\d+(?![\d.])|\b[\d.]+ (?:ms|[KMGT]iB)\b"
+VARYING = r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{8,16}\b|(?<![\d.])\d+\.\d+\.\d+(?![\d.])|\b[\d.]+ (?:ms|[KMGT]iB)\b|(?<=quorate-undo-)\w{6}"
 
 
 def steps(text):
