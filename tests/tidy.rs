@@ -18,7 +18,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("transport", &["limits", "logging", "proto", "tls"]),
     ("logging", &[]),
-    ("member", &["auth", "limits", "logging", "proto", "replica", "storage", "store", "tls", "transport"]),
+    (
+        "member",
+        &["auth", "fleet", "limits", "logging", "proto", "replica", "storage", "store", "tls", "transport"],
+    ),
     (
         "frontend",
         &["member", "auth", "discovery", "limits", "logging", "proto", "replica", "store", "tls", "transfer"],

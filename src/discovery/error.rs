@@ -138,8 +138,9 @@ impl DiscoveryError {
             ),
             Self::SizeMissing { url } => format!(
                 "discovery: size key not found: the token of {url} does not exist; check the URL. If its cluster runs, do not \
-                 create the token: the leader restores it, and {peers} finds the members meanwhile. For a new cluster, get a \
-                 token with {} at a running member",
+                 create the token: the leader restores it, and {peers} finds the members meanwhile. etcd's public service \
+                 drops a token for good after 12 hours: then keep {peers}, or give all machines a token of your own service. \
+                 For a new cluster, get a token with {} at a running member",
                 audience.choose("`curl http://HOST:4001/new?size=N`", "`Client::new_discovery_url`")
             ),
             Self::BadSettings { reason } => format!("discovery: {reason}"),

@@ -55,7 +55,9 @@ pub use join::{DiscoveryRequest, join};
 pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
-pub(crate) use running::{RunningCluster, await_token, read_size, read_token, register_cluster};
+pub(crate) use running::{
+    RunningCluster, Unregistered, await_token, claim_token, read_token, register_cluster,
+};
 #[cfg(feature = "server")]
 pub(crate) use service::parse_url;
 pub use settings::{DiscoveryService, V3Settings};

@@ -64,6 +64,12 @@ impl HttpResponse {
                 Err(if temporary { Failure::Temporary(text) } else { Failure::Rejected(text) })
             }
             Ok(Body::Event { node }) if self.is_success() => Ok(Reply::Node(node, self.index)),
+            // discovery.etcd.io says this about a token that it has dropped.
+            _ if self.status == 400
+                && self.body.trim_ascii().eq_ignore_ascii_case(b"unable to GET token") =>
+            {
+                Ok(Reply::NotFound)
+            }
             // A watch ended without an event, or the server is stopping.
             _ if self.is_success() && self.body.is_empty() => {
                 Err(Failure::Temporary("an empty response".to_owned()))

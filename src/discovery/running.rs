@@ -12,13 +12,15 @@ use super::registrar::Registrar;
 use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
-use crate::fleet::{Claim, Token};
+use crate::fleet::{Claim, LoneStep, Token};
 use crate::text::setting::Audience;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The longest time for the requests of a member that can do without the service.
 const ATTEMPT_MAX: Duration = Duration::from_secs(20);
+
+const NO_ANSWER: &str = "the discovery service does not answer";
 
 /// Derives the id of a cluster from those of its founders.
 type ClusterId = fn(&[u64]) -> u64;
@@ -50,22 +52,52 @@ pub(crate) async fn read_token(
     attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
-/// Reads the number of voters for which a token was created.
-pub(crate) async fn read_size(service: &DiscoveryService) -> Result<usize, String> {
-    attempt(async { Ok(impatient(service)?.registry().await?.0.size) }).await
+/// Takes an unused token for a cluster with a single member, and returns its size. Returns `None` if it belongs to
+/// another cluster. A claim can be repeated. It waits for the service as long as a founder does.
+pub(crate) async fn claim_token(
+    service: &DiscoveryService,
+    cluster_id: ClusterId,
+    cluster: u64,
+    peer_urls: &[String],
+) -> Result<Option<usize>, DiscoveryError> {
+    let mut service = Registrar::new(service, Timing::default())?;
+    loop {
+        let (registry, _) = service.registry().await?;
+        match registry
+            .owner(cluster_id)
+            .map_or(Token::Open, Token::Owned)
+            .step_for_lone(cluster, peer_urls, true)
+        {
+            LoneStep::Continue => return Ok(Some(registry.size)),
+            // Another machine may be faster, so only the next read shows the result.
+            LoneStep::Claim if !registry.has(cluster) => {
+                service.register(cluster, &registration_value(CLUSTER_NAME, peer_urls)).await?;
+            }
+            LoneStep::Claim | LoneStep::Discard | LoneStep::Refuse => return Ok(None),
+        }
+    }
 }
 
-/// Lets a token lead to the members of a cluster. Returns `false` if it belongs to another one.
-///
-/// # Errors
-/// The service does not answer, or refuses a request.
+/// Why a token does not lead to its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Unregistered {
+    /// It belongs to another one.
+    Lost,
+    /// The service has dropped the token and does not create it again, or it refuses the request.
+    Refused(String),
+    /// The service does not answer.
+    Unanswered(String),
+}
+
+/// Lets a token lead to the members of a cluster.
 pub(crate) async fn register_cluster(
     service: &DiscoveryService,
     cluster_id: ClusterId,
     cluster: RunningCluster<'_>,
-) -> Result<bool, String> {
+) -> Result<(), Unregistered> {
     let (id, value) = (cluster.id, registration_value(CLUSTER_NAME, cluster.peer_urls));
-    attempt(async {
+    let mut is_refused = false;
+    let requests = async {
         let mut service = impatient(service)?;
         match read(&mut service, cluster_id, Audience::Operator).await?.claim(id, cluster.peer_urls) {
             Claim::Holds => return Ok(true),
@@ -73,6 +105,8 @@ pub(crate) async fn register_cluster(
             Claim::Update => return service.update(id, &value).await.map(|()| true),
             Claim::Register => _ = service.register(id, &value).await?,
             Claim::Restore => {
+                // A request that the service does not understand is repeated until the time is up.
+                is_refused = true;
                 service.register(id, &value).await?;
                 service.create_size(cluster.size).await?;
                 tracing::warn!(
@@ -81,9 +115,20 @@ pub(crate) async fn register_cluster(
             }
         }
         // Founders may have taken the last places first.
-        Ok(matches!(read(&mut service, cluster_id, Audience::Operator).await?, Token::Owned(owner) if owner.id == id))
-    })
-    .await
+        match read(&mut service, cluster_id, Audience::Operator).await? {
+            Token::Missing(reason) => Err(DiscoveryError::BadSettings { reason }),
+            token => Ok(matches!(token, Token::Owned(owner) if owner.id == id)),
+        }
+    };
+    let reason = match timeout(ATTEMPT_MAX, Box::pin(requests)).await {
+        Ok(Ok(is_own)) => return if is_own { Ok(()) } else { Err(Unregistered::Lost) },
+        Ok(Err(error)) => {
+            is_refused |= !matches!(error, DiscoveryError::Unreachable { .. });
+            error.message(Audience::Operator)
+        }
+        Err(_) => NO_ANSWER.to_owned(),
+    };
+    Err(if is_refused { Unregistered::Refused(reason) } else { Unregistered::Unanswered(reason) })
 }
 
 async fn read(
@@ -107,6 +152,6 @@ fn impatient(service: &DiscoveryService) -> Result<Registrar, DiscoveryError> {
 async fn attempt<T>(requests: impl Future<Output = Result<T, DiscoveryError>>) -> Result<T, String> {
     match timeout(ATTEMPT_MAX, Box::pin(requests)).await {
         Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err("the discovery service does not answer".to_owned()),
+        Err(_) => Err(NO_ANSWER.to_owned()),
     }
 }

@@ -47,7 +47,7 @@ pub use end::{ServerError, StopCause};
 pub use error::{BackendError, MembersError, V3Error};
 pub use handle::Handle;
 pub use metrics::{DurationCounts, Durations, Labels, Metrics};
-pub use status::{Alarm, Appends, Latency, PeerTraffic, Status, Traffic};
+pub use status::{Alarm, Appends, Latency, PeerTraffic, Status, TokenProblem, Traffic};
 pub(crate) use view::bootstrap_of;
 pub use view::{ClockReading, Consistency, Member, Summary, View, WatchRequest, Written};
 pub use watch::{QUEUED_BYTES_MAX, RangeWatches, Watch, WatchEvent, WatchItem, WatchStream};

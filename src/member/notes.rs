@@ -5,9 +5,11 @@
 //! that its state is the correct one (`-accept-state-at`). A member that lacks log entries that it
 //! acknowledged starts, but does not vote. A member to which others have objected starts suspended.
 
+use crate::fleet::KeyOwner;
 use crate::replica::Recoveries;
 use crate::storage::{DataDir, PrivateKey, StorageError, UnlockedNote};
 use prost::Message as _;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,6 +33,15 @@ const RESTORED: &str = "restored";
 
 /// Name of the note with the 32 bytes of the key of a machine that is no member yet. Its identity gets that key.
 const FIRST_KEY: &str = "first-key";
+
+/// Name of the note with the [`KeyOwner`] of the first key, as JSON.
+const FIRST_KEY_OWNER: &str = "first-key-owner";
+
+/// Name of the note with a hash of the token or the list with which the member last ran, as JSON. It may be missing.
+const BOOTSTRAP_SETTINGS: &str = "bootstrap-settings";
+
+/// Name of the note with the size of a token that the member has taken, as JSON. It exists until the cluster has that size.
+const TOKEN_SIZE: &str = "token-size";
 
 /// Name of the note with the peer URLs of the last start that has reached the cluster, as JSON. It may be
 /// missing while they equal those in the identity.
@@ -56,7 +67,7 @@ pub(crate) struct Superseded {
 }
 
 pub(crate) fn save_superseded(dir: &DataDir, superseded: &Superseded) -> Result<(), StorageError> {
-    dir.save_note(SUPERSEDED, &serde_json::to_vec(superseded).expect("all keys are texts"))
+    save_json(dir, SUPERSEDED, superseded)
 }
 
 pub(crate) fn recoveries(dir: &DataDir) -> Result<Recoveries, StorageError> {
@@ -77,18 +88,56 @@ pub(crate) fn save_founded_by_token(dir: &DataDir) -> Result<(), StorageError> {
 }
 
 /// Returns the key whose fingerprint is the ID that this machine registers with, or asks for. The first call creates it,
-/// so the place belongs to this data directory.
-pub(crate) fn first_key(dir: &DataDir) -> Result<PrivateKey, StorageError> {
-    if let Some(key) = dir.note(FIRST_KEY)?.and_then(|note| note.try_into().ok()) {
-        return Ok(PrivateKey(key));
+/// so the place belongs to this data directory. A copy of the directory on another machine gets a new one.
+pub(crate) fn first_key(dir: &DataDir, owner: &KeyOwner) -> Result<PrivateKey, StorageError> {
+    let earlier: Option<KeyOwner> = read_json(dir, FIRST_KEY_OWNER)?;
+    let stored = dir.note(FIRST_KEY)?.and_then(|note| note.try_into().ok());
+    let key = match stored {
+        Some(key) if earlier.as_ref().is_none_or(|earlier| owner.is_same_machine(earlier)) => key,
+        _ => {
+            let key: [u8; 32] = rand::random();
+            dir.save_note(FIRST_KEY, &key)?;
+            key
+        }
+    };
+    if earlier.as_ref() != Some(owner) {
+        save_json(dir, FIRST_KEY_OWNER, owner)?;
     }
-    let key = PrivateKey(rand::random());
-    dir.save_note(FIRST_KEY, &key.0)?;
-    Ok(key)
+    Ok(PrivateKey(key))
 }
 
 pub(crate) fn forget_first_key(dir: &DataDir) -> Result<(), StorageError> {
-    dir.remove_note(FIRST_KEY)
+    dir.remove_note(FIRST_KEY)?;
+    dir.remove_note(FIRST_KEY_OWNER)
+}
+
+fn read_json<T: DeserializeOwned>(dir: &DataDir, name: &str) -> Result<Option<T>, StorageError> {
+    Ok(dir.note(name)?.and_then(|note| serde_json::from_slice(&note).ok()))
+}
+
+fn save_json(dir: &DataDir, name: &str, value: &impl Serialize) -> Result<(), StorageError> {
+    dir.save_note(name, &serde_json::to_vec(value).expect("all keys are texts"))
+}
+
+/// Needs no lock of the directory.
+pub(crate) fn bootstrap_settings(data_dir: &Path) -> Option<u64> {
+    UnlockedNote::new(data_dir, BOOTSTRAP_SETTINGS).read().ok().flatten()
+}
+
+pub(crate) fn save_bootstrap_settings(dir: &DataDir, hash: u64) -> Result<(), StorageError> {
+    save_json(dir, BOOTSTRAP_SETTINGS, &hash)
+}
+
+pub(crate) fn token_size(dir: &DataDir) -> Result<Option<u32>, StorageError> {
+    read_json(dir, TOKEN_SIZE)
+}
+
+pub(crate) fn save_token_size(dir: &DataDir, size: usize) -> Result<(), StorageError> {
+    save_json(dir, TOKEN_SIZE, &size)
+}
+
+pub(crate) fn forget_token_size(dir: &DataDir) -> Result<(), StorageError> {
+    dir.remove_note(TOKEN_SIZE)
 }
 
 /// Needs no lock of the directory.
@@ -97,7 +146,7 @@ pub(crate) fn last_peer_urls(data_dir: &Path) -> Option<Vec<String>> {
 }
 
 pub(crate) fn save_last_peer_urls(dir: &DataDir, urls: &[String]) {
-    if let Err(error) = dir.save_note(PEER_URLS, &serde_json::to_vec(urls).expect("a list of texts")) {
+    if let Err(error) = save_json(dir, PEER_URLS, &urls) {
         tracing::warn!(%error, "could not save the peer URLs of this start");
     }
 }

@@ -4,6 +4,7 @@ use super::metrics::DurationCounts;
 use super::view::{Member, Summary};
 use crate::replica::{AlarmKind, Condition, Probation, RaisedAlarm};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A member's view of the cluster.
@@ -24,8 +25,8 @@ pub struct Status {
     /// Time since this member last heard from a working leader, or was one. `None` if it has not since
     /// it started.
     pub leader_contact: Option<Duration>,
-    /// Whether this member leads, and has found that its discovery token belongs to another cluster.
-    pub has_lost_token: bool,
+    /// Why the discovery token does not lead new machines to this cluster. Only the leader checks that.
+    pub token_problem: Option<Arc<TokenProblem>>,
     /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
     pub awaited_voters: Vec<String>,
     /// Time since the thread that runs Raft last made progress. It runs at least with each heartbeat.
@@ -41,6 +42,17 @@ pub struct Status {
     pub raised: Vec<RaisedAlarm>,
     /// Free space of the data directory's file system, in bytes.
     pub free_disk_bytes: Option<u64>,
+}
+
+/// Why a discovery token does not lead to its cluster. The texts are those of the service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenProblem {
+    /// It belongs to another cluster.
+    Lost,
+    /// The service has dropped it for good, and the settings name no members, so no machine can join.
+    Gone(String),
+    /// For now, only a machine whose settings name a member can join.
+    NeedsPeers(String),
 }
 
 /// A condition that needs the attention of an operator.
@@ -72,6 +84,10 @@ pub enum Alarm {
 }
 
 impl Status {
+    pub(crate) fn has_lost_token(&self) -> bool {
+        self.token_problem.as_deref() == Some(&TokenProblem::Lost)
+    }
+
     /// Whether this member takes itself for the leader.
     pub fn is_leader(&self) -> bool {
         self.condition.leader != 0 && self.condition.leader == self.id

@@ -4,6 +4,7 @@ pub(crate) mod backoff;
 pub(crate) mod body;
 pub(crate) mod bootstrap;
 pub(crate) mod http;
+pub(crate) mod local_addresses;
 pub(crate) mod named_listener;
 pub(crate) mod resolver;
 pub(crate) mod target_member;

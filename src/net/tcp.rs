@@ -4,7 +4,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -72,11 +72,6 @@ pub(crate) fn listen_in_advance(address: SocketAddr) -> io::Result<TcpListener> 
     crate::system::allow_missing_address(&socket, address.is_ipv6())?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
-}
-
-/// Whether this machine has an address.
-pub(crate) fn has_address(ip: IpAddr) -> bool {
-    bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
 /// On a machine without IPv6, `[::]` means all addresses of IPv4.

@@ -78,6 +78,8 @@ pub enum StartError {
         /// The peer URL of the other process.
         url: String,
     },
+    /// The member is a cluster of its own and has keys, but its settings lead to another cluster.
+    OtherCluster(String),
     /// A thread could not be started.
     Thread(io::Error),
 }
@@ -154,6 +156,7 @@ impl StartError {
                  after {}. To move the member here instead, stop the other process first",
                 audience.add_member()
             ),
+            Self::OtherCluster(reason) => reason.clone(),
             Self::Thread(error) => format!("cannot start a thread: {error}"),
         }
     }

@@ -1,30 +1,29 @@
 //! The steps of a start: opens the ports, recovers the data, and starts the tasks.
 
-use super::config::{Config, HttpUrl};
+use super::config::Config;
 use super::error::StartError;
 use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
-use super::fleet::own_address::OwnAddress;
+use super::fleet::own_address::{self, OwnAddress};
 use super::fleet::{addresses, description, door, newcomer, registration, restored};
-use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
-use super::running::{DRAIN_TIMEOUT, Releases, Server};
+use super::port_settings::{serve_config, texts, transport_config};
+use super::running::{Releases, Server};
 use super::start::force_new_cluster::{self, Order};
 use super::start::listen::{KeptPorts, addresses_of};
+use super::start::lone::{self, Checked};
 use super::start::member::RecoveredMember;
 use super::start::ports::Ports;
 use super::start::restore::{restore_alone, restore_unless_running};
 #[cfg(feature = "server")]
 use super::start::takeover;
-use super::start::unused_token;
 use super::start::way::Way;
 use super::start::{advertised, bootstrap, follow};
 use super::tasks::Tasks;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
-use crate::frontend::{Apis, Browsers, Limits, Listeners, Logins, Timeouts};
 use crate::member::driver::input::DriverInput;
 use crate::member::driver::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
@@ -38,7 +37,7 @@ use crate::tls::{Listener, Tunnel};
 use crate::transfer::migration;
 use crate::transport::{PeerIdentity, Transport, TransportConfig};
 use axum::Router;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -47,14 +46,8 @@ use tokio_util::sync::CancellationToken;
 /// How long a stopping leader waits for the transfer of its leadership, at least.
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// etcd's default of `--warning-unary-request-duration`.
-const SLOW_CALL: Duration = Duration::from_millis(300);
-
 /// Further tunnels wait at the peer port, where they count towards its limits.
 const TUNNELS_QUEUED_MAX: usize = 64;
-
-/// Replaces longer times, which would overflow an `Instant`.
-const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Why a member is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +89,12 @@ impl Server {
         kept: &mut KeptPorts,
     ) -> Result<Self, StartError> {
         follow::prepare(&config, machine)?;
-        let tls = check(&mut config, warnings).await?;
+        let mut tls = check(&mut config, warnings).await?;
+        let checked =
+            if purpose == Purpose::Run { Box::pin(lone::check(&config, &tls)).await? } else { Checked::Own };
+        if checked == Checked::Discarded {
+            tls = check(&mut config, Vec::new()).await?;
+        }
         let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
 
         // Listen first: a port in use is the most common mistake, and must be noticed before the
@@ -120,6 +118,10 @@ impl Server {
         let agent = Agent::new(machine, &launch.config, &launch.tls);
         let (data_dir, member) =
             launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
+        Box::pin(own_address::check_no_original(&launch.config, &launch.tls, &member)).await?;
+        if !matches!(checked, Checked::Unanswered(_)) {
+            lone::note_settings(&launch.config, &data_dir);
+        }
         launch.report_leftovers(&serving.handle, has_flag)?;
         let origin = Origin::of(&launch.config, &data_dir, &member.identity)?;
         let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &origin)?;
@@ -138,7 +140,11 @@ impl Server {
         peers.set_hints(addresses::initial_cluster(&launch.config, &serving.handle.summary().members));
         let signals = launch.start_tasks(&serving.handle, identity, origin, agent, &peers, &driver);
 
-        let Launch { config, tls, tasks, .. } = launch;
+        let Launch { config, tls, mut tasks, .. } = launch;
+        if let Checked::Unanswered(urls) = checked {
+            let (handle, driver) = (serving.handle.clone(), driver.clone());
+            tasks.spawn_until_stopped(lone::keep_asking(config.clone(), tls.clone(), urls, handle, driver));
+        }
         Ok(Self {
             client_urls: config.advertise_client_urls.clone(),
             description: config.description(),
@@ -195,9 +201,10 @@ struct Serving {
 /// How the data of a member began and where it ran, as far as self-healing depends on it.
 struct Origin {
     address: OwnAddress,
-    is_founder: bool,
-    is_restored: bool,
     first_settings: Option<HealingSettings>,
+    /// The size of a token that the member has just taken.
+    token_size: Option<u32>,
+    dir: Weak<DataDir>,
 }
 
 impl Origin {
@@ -206,8 +213,8 @@ impl Origin {
         let is_restored = restored::is_restored_for_fleet(config, dir)?;
         Ok(Self {
             address: OwnAddress::new(config, dir, identity),
-            is_founder,
-            is_restored,
+            token_size: notes::token_size(dir)?,
+            dir: Arc::downgrade(dir),
             first_settings: config.first_healing_settings(is_founder || is_restored),
         })
     }
@@ -350,7 +357,7 @@ impl Launch<'_> {
         &mut self,
         handle: &Handle,
         identity: Identity,
-        Origin { address, is_founder, is_restored, first_settings }: Origin,
+        Origin { address, mut first_settings, token_size, dir }: Origin,
         agent: Option<Agent>,
         peers: &Peers,
         driver: &mpsc::Sender<DriverInput>,
@@ -362,8 +369,9 @@ impl Launch<'_> {
 
         // The entry of this member, and the token.
         let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
-        let uses_token = is_founder || (is_restored && first_settings.is_some());
-        let first_settings = tasks.configure_restored(config, handle, first_settings, is_restored);
+        if let Some(size) = token_size {
+            tasks.spawn_until_stopped(restored::configure(handle.clone(), dir, size, first_settings.take()));
+        }
         let (announced, sender) = (self.announced.subscribe(), self.announced.clone());
         let described =
             description::keep_described(config.clone(), handle.clone(), first_settings, address, sender);
@@ -372,10 +380,12 @@ impl Launch<'_> {
         tasks.spawn_until_stopped(async move {
             described.await;
         });
-        let report = unused_token::report(config.clone(), uses_token, handle.clone(), announced.clone());
-        tasks.spawn_until_stopped(report);
         if let Some(service) = config.discovery_service() {
-            tasks.spawn_until_stopped(registration::keep_registered(service, handle.clone()));
+            tasks.spawn_until_stopped(registration::keep_registered(
+                service,
+                !config.peers.is_empty(),
+                handle.clone(),
+            ));
         }
 
         // Its place in the cluster.
@@ -496,69 +506,4 @@ fn keep_etcd_out(config: &Config, dir: &DataDir) {
 
 async fn hold(_lock: impl Send) {
     std::future::pending::<()>().await;
-}
-
-fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConfig {
-    let mut transport =
-        TransportConfig::new(tls.members.clone(), tls.secret_for_calls.clone(), config.election_timeout);
-    transport.snapshot_bytes = transport.snapshot_bytes.max(memory::available(config));
-    let listed = config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone());
-    transport.configured_urls = listed.chain(config.peer_urls_to_ask()).collect();
-    transport
-}
-
-fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
-    frontend::ServeConfig {
-        limits: Limits {
-            max_body_bytes: config.max_request_bytes,
-            client_memory_bytes: client_memory_bytes(config),
-            max_streams: config.max_streams,
-            max_txn_ops: config.max_txn_ops,
-            max_connections_per_address: config.max_connections_per_address,
-            ..Limits::default()
-        },
-        browsers: Browsers {
-            cors: config.cors.clone(),
-            host_whitelist: config.host_whitelist.clone(),
-            web_editing: config.web_editing,
-            client_urls: texts(&[&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat()),
-        },
-        apis: Apis {
-            strict_reads: config.strict_reads,
-            enable_v2: config.enable_v2,
-            enable_gateway: config.enable_grpc_gateway,
-            report_v3: config.report_v3,
-            is_etcd3: config.is_etcd3,
-            slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),
-            needs_stable_peers: config.is_etcd3 && config.strict_reconfig_check,
-        },
-        logins: Logins {
-            auth_guest: config.auth_guest,
-            auth_token_ttl: config.auth_token_ttl.min(FOREVER),
-            certified_users: config.client_cert_auth,
-            ..Logins::default()
-        },
-        timeouts: Timeouts {
-            ping_interval: config.grpc_keepalive_interval.min(FOREVER),
-            ping_timeout: config.grpc_keepalive_timeout.min(FOREVER),
-            watch_progress_interval: config.watch_progress_interval,
-            election_timeout: config.election_timeout,
-            request_timeout: config.request_timeout(),
-            shutdown_grace: DRAIN_TIMEOUT,
-            ..Timeouts::default()
-        },
-        listeners: Listeners {
-            tls_ports: tls.all().map(|(name, port)| (name, Arc::clone(port))).collect(),
-            container_bridges: config.container_bridges.clone(),
-            ..Listeners::default()
-        },
-        client_tls: config.client_tls.clone(),
-        secret_fingerprints: config.secret_fingerprints(),
-        announcement: Some((config.name.clone(), config.announced_client_urls())),
-        ..frontend::ServeConfig::default()
-    }
-}
-
-fn texts(urls: &[HttpUrl]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
 }

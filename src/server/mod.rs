@@ -8,6 +8,7 @@ mod hosted;
 mod launch;
 mod memory;
 mod peer_routes;
+mod port_settings;
 mod preflight;
 #[cfg(feature = "server")]
 mod process;

@@ -1,9 +1,6 @@
 //! The background tasks of a member.
 
-use super::config::Config;
-use super::fleet::restored;
 use crate::member::handle::Handle;
-use crate::replica::HealingSettings;
 use crate::system::supervisor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -36,23 +33,6 @@ impl Tasks<'_> {
                 () = stopped => {}
             }
         });
-    }
-
-    /// Takes the `first` settings if they need the size of a token. Otherwise, returns them.
-    pub(super) fn configure_restored(
-        &mut self,
-        config: &Config,
-        handle: &Handle,
-        first: Option<HealingSettings>,
-        is_restored: bool,
-    ) -> Option<HealingSettings> {
-        let (Some(settings), Some(service)) = (first, config.discovery_service()) else { return first };
-        // The members of a restore with a list keep their number.
-        if !is_restored || settings.size.is_some() || handle.summary().members.len() > 1 {
-            return first;
-        }
-        self.spawn_until_stopped(restored::configure(service, handle.clone(), settings));
-        None
     }
 
     /// Clients only leave a member whose port is closed. The request for the removal is still answered.

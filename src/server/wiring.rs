@@ -379,7 +379,7 @@ fn first_peers(identity: &Identity, state: &State) -> Peers {
     peers
 }
 
-fn peer_identity(config: &Config, identity: &Identity) -> PeerIdentity {
+pub(super) fn peer_identity(config: &Config, identity: &Identity) -> PeerIdentity {
     PeerIdentity {
         cluster_id: identity.cluster_id,
         member_id: identity.member_id,

@@ -1,7 +1,7 @@
 //! Keeps the files of a member whose cluster was recovered from another one.
 //!
-//! They move to `DATA-DIR/before-recovery-N/member`, so that this directory is a data directory itself. Nothing
-//! ever deletes it.
+//! They move to `DATA-DIR/before-recovery-N/member`, so that this directory is a data directory itself. Only an
+//! operator deletes it.
 
 use super::data_dir::take_lock;
 use super::error::{IoContext as _, StorageError};
@@ -33,4 +33,10 @@ pub(crate) fn move_before_recovery(data_dir: &Path) -> Result<PathBuf, StorageEr
     files::sync_dir(&aside)?;
     files::sync_dir(data_dir)?;
     Ok(aside)
+}
+
+/// Deletes the files of a member that has no data of users. The directory has all of them or none, also after a crash.
+pub(crate) fn discard_member(data_dir: &Path) -> Result<(), StorageError> {
+    let aside = move_before_recovery(data_dir)?;
+    std::fs::remove_dir_all(&aside).context("removing", &aside)
 }

@@ -65,7 +65,7 @@ mod tests;
 mod unlocked_notes;
 mod unread_log;
 
-pub(crate) use before_recovery::{before_recoveries, move_before_recovery};
+pub(crate) use before_recovery::{before_recoveries, discard_member, move_before_recovery};
 pub(crate) use check::read_stopped;
 pub use check::{CheckReport, check};
 pub use checkpoint::{Checkpoints, LoadedCheckpoint};

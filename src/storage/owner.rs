@@ -13,6 +13,7 @@ const CLIENT_URLS: &str = "client-urls";
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub cluster_id: u64,
+    pub member_id: u64,
     /// Those of its first start.
     pub peer_urls: Vec<String>,
     /// Only a hint: empty if the note is missing or damaged.
@@ -30,6 +31,7 @@ impl Owner {
         let identity = Identity::read(&member.join("identity"))?;
         Ok(identity.map(|identity| Self {
             cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
             peer_urls: identity.peer_urls,
             client_urls,
         }))

@@ -25,7 +25,7 @@ pub(super) fn command() -> clap::Command {
         .arg(Arg::new("lower").long("lower-revisions").action(ArgAction::SetTrue).help(lower))
         .after_help(
             "FLAGS configure the new member: -name, -data-dir, its addresses, and -discovery or -initial-cluster. \
-             With -discovery, restore one member, and start all with a new token. With -initial-cluster, restore each \
+             With -discovery, name a new token, restore one member, and start all. With -initial-cluster, restore each \
              member of that list from the same backup, and then start them.\n\n\
              Revisions and indexes jump to 13 digits or more. If clients keep them in 32 bits, add -small-revisions.\n\n\
              quorate --help-all lists the flags.",

@@ -20,6 +20,7 @@ use tower::service_fn;
 
 use super::config::TransportConfig;
 use super::handshake::{self, status_text};
+use super::inbox::PeerIdentity;
 use super::keys::{Challenge, Purpose, signer};
 use super::logging::{error_text, one_line};
 use super::recovery_proofs;
@@ -103,7 +104,7 @@ pub(super) async fn identify(
         };
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answer = client.identify(question).await.map_err(|status| no_answer(&status))?.into_inner();
-        let (identity, incarnation) = check_signatures(shared, &challenge, &answer)?;
+        let (identity, incarnation) = check_signatures(shared.identity.member_id, &challenge, &answer)?;
         let handshake = handshake::write(&shared.identity, to, &identity.connection);
         Ok(MemberConnection { channel, url: url.to_owned(), incarnation, identity, handshake })
     };
@@ -116,6 +117,38 @@ pub(super) async fn identify(
         .map_err(|reason| format!("{url}: {reason}"))
 }
 
+/// Returns one of these URLs at which another process proves that it has the key of this member.
+pub(crate) async fn find_copy(
+    own: &PeerIdentity,
+    config: &TransportConfig,
+    urls: &[String],
+) -> Option<String> {
+    let is_copy = async |url: &str| {
+        let channel = dial(url, None, config, Duration::ZERO).await.ok()?;
+        let (asker, challenge) = (own.member_id, rand::random::<Challenge>());
+        let question = IdentifyRequest {
+            asker,
+            challenge: challenge.to_vec().into(),
+            cluster: own.cluster_id,
+            member: asker,
+            ..IdentifyRequest::default()
+        };
+        let answer = PeerClient::new(channel)
+            .max_decoding_message_size(ANSWER_BYTES_MAX)
+            .identify(question)
+            .await
+            .ok()?;
+        let (identity, incarnation) = check_signatures(asker, &challenge, answer.get_ref()).ok()?;
+        Some(incarnation == own.key.fingerprint() && identity.process != own.process_key.fingerprint())
+    };
+    for url in urls {
+        if timeout(config.handshake_timeout, Box::pin(is_copy(url))).await == Ok(Some(true)) {
+            return Some(url.clone());
+        }
+    }
+    None
+}
+
 /// Describes the failure of the first call on a new connection.
 fn no_answer(status: &Status) -> String {
     // A status that a member has sent has no source.
@@ -125,7 +158,7 @@ fn no_answer(status: &Status) -> String {
 
 /// Returns the signed answer to this challenge, and the fingerprint of its key.
 fn check_signatures(
-    shared: &Shared,
+    asker: u64,
     challenge: &Challenge,
     answer: &IdentifyResponse,
 ) -> Result<(Identity, u64), String> {
@@ -133,7 +166,7 @@ fn check_signatures(
     let incarnation = signer(Purpose::Identify, public_key, signed, signature);
     let incarnation = incarnation.ok_or("the answer has no valid signature")?;
     let mut identity = Identity::decode(signed.clone()).map_err(|error| error.to_string())?;
-    if identity.asker != shared.identity.member_id || identity.challenge != challenge[..] {
+    if identity.asker != asker || identity.challenge != challenge[..] {
         return Err("the answer is for another question".to_owned());
     }
     if let Some(recoveries) = identity.report.as_mut().and_then(|report| report.recoveries.as_mut()) {

@@ -126,6 +126,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub use config::TransportConfig;
+pub(crate) use dial::find_copy;
 pub(crate) use handshake::REMOVED;
 pub use handshake::write as sign_request;
 pub use inbox::{
@@ -243,18 +244,7 @@ impl Transport {
 
     /// Returns the first of `urls` at which another process with the data of this member answers.
     pub async fn find_copy(&self, urls: &[String]) -> Option<String> {
-        let own = &self.0.shared.identity;
-        for url in urls {
-            let answer = dial::connect(&self.0.shared, own.member_id, url, false).await;
-            let is_copy = |answer: &dial::MemberConnection| {
-                answer.incarnation == own.key.fingerprint()
-                    && answer.identity.process != own.process_key.fingerprint()
-            };
-            if answer.is_ok_and(|answer| is_copy(&answer)) {
-                return Some(url.clone());
-            }
-        }
-        None
+        dial::find_copy(&self.0.shared.identity, &self.0.shared.config, urls).await
     }
 
     /// Asks a peer for its status. Any number of calls causes only a few connections per second.

@@ -253,7 +253,7 @@ def operator(ctx):
 
     # The usual way to replace a machine.
     change_members(fleet, "remove", *fleet.ids(dead))
-    expect_equal(fleet.settings()["activeSize"], 2, "the size after a removal")
+    expect_equal(fleet.settings()["activeSize"], 3, "the size after a removal")
     change_members(fleet, "promote", *fleet.ids(learner))
     expect_equal(fleet.settings()["activeSize"], 3, "the size after a promotion")
     fleet.wait_for_voters(among=[*founders, learner])

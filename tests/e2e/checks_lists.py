@@ -126,24 +126,11 @@ def restore(ctx, backup, machine, says, without=()):
 @check("restore-with-a-token", timeout=300)
 def restore_with_a_token(ctx):
     backup, fleet = backup_of_a_key(ctx), Fleet(ctx, size=2)
-    restore(ctx, backup, fleet.create(), "Start this member first").start()
+    restore(ctx, backup, fleet.create(), "has taken the discovery token").start()
     ctx.wait_healthy([fleet.create().start()], PATIENCE)
     fleet.wait_for_voters()
     expect_healing(fleet, 2)
     fleet.expect_keys([KEY])
-    for machine in fleet.machines:
-        machine.kill()
-
-    # Against the advice, each machine is restored. Two of them get the token only at their start.
-    token = new_token(ctx, f"http://{fleet.service.address}", 3)
-    alone = [fleet.create("-discovery", token) for _ in range(3)]
-    restore(ctx, backup, alone[0], "Do not restore them")
-    for machine in alone[1:]:
-        restore(ctx, backup, machine, "It is the only member", without=("-discovery", token, fleet.token))
-    for machine in alone:
-        machine.start()
-    for machine in alone:
-        status_says(ctx, machine, "SPLIT")
 
 
 @check("restore-with-a-list", timeout=300)

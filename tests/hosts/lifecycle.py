@@ -89,14 +89,12 @@ def silent_discovery(site):
 
 
 def early_start(site):
-    """A daemon that was started before it had the token says so, and joins when its data is gone."""
+    """A daemon that was started before it had the token joins the fleet."""
     hosts = site.fleet()
     host = site.host(4).boot()
     host.run("systemctl start quorate")
     site.configure(host)
     host.run("systemctl restart quorate")
-    wait_for(lambda: "token" in (done := host.try_run("quorate status")).stdout and done.returncode == 1, "the status names the token")
-    host.run("systemctl stop quorate; rm -r /var/lib/quorate/*; systemctl start quorate")
     site.wait_healthy([*hosts, host])
 
 
@@ -114,11 +112,34 @@ def late_network(site):
         listeners = "ss --no-header --listening --tcp --numeric 'sport = 4001 or sport = 7001' | awk '{ print $4 }'"
         host.wait_until(listeners, ["127.0.0.1:4001", "10.0.0.1:7001"])
 
-    # With `auto`, the daemon cannot know its next address. systemd must restart it more often than its default limit allows.
-    boot_unplugged("[ $(journalctl --boot --unit=quorate | grep --count 'auto finds no address') -gt 10 ]")
-    expect("is -peer-addr or" not in host.log("quorate"), "the log asks for a setting that is there")
+    boot_unplugged("journalctl --boot --unit=quorate | grep --count 'the address is from the last start'")
     host.run(f"sed --in-place 's/^ETCD_PEER_ADDR=auto/ETCD_PEER_ADDR={host.address}:7001/' /etc/default/quorate")
     boot_unplugged("curl --silent --fail http://127.0.0.1:4001/version")
+
+
+def late_vpn(site):
+    """The fleet loses its power. Each machine returns with a default route, and gets the network of the cluster later."""
+    hosts = site.fleet()
+    hosts[0].run("quorate ctl put /key kept")
+    for host in hosts:
+        host.run("systemctl mask systemd-networkd-wait-online")
+        host.write("/etc/systemd/network/wan.netdev", "[NetDev]\nName=wan\nKind=bridge\n")
+        uplink = f"Address=203.0.113.{host.number}/24\nGateway=203.0.113.254\nConfigureWithoutCarrier=yes\n"
+        host.write("/etc/systemd/network/wan.network", f"[Match]\nName=wan\n[Network]\n{uplink}")
+        # The daemon starts when the uplink has its route.
+        route = "/bin/sh -c 'until grep --quiet ^wan.00000000 /proc/self/net/route; do sleep 0.1; done'"
+        host.write("/etc/systemd/system/quorate.service.d/uplink.conf", f"[Service]\nExecStartPre={route}\n")
+    for host in hosts:
+        host.power_cut()
+    for host in hosts:
+        host.power_on(is_plugged=False)
+    for host in hosts:
+        host.wait_until("curl --silent --fail http://127.0.0.1:4001/version")
+    for host in hosts:
+        host.plug_in()
+    site.wait_healthy(hosts)
+    expect_equal(hosts[1].run("quorate ctl get /key --print-value-only"), "kept", "the key")
+    expect_equal([host.show("quorate", "NRestarts") for host in hosts], ["0"] * 3, "the restarts")
 
 
 def clone(site):
@@ -202,4 +223,4 @@ def lintian(site):
     expect_equal(found, known, f"the errors and warnings in {printed}")
 
 
-SCENARIOS = (first_boot, reboots, no_quorum, silent_discovery, early_start, late_network, clone, upgrade, removal, lintian)
+SCENARIOS = (first_boot, reboots, no_quorum, silent_discovery, early_start, late_network, late_vpn, clone, upgrade, removal, lintian)

@@ -7,8 +7,6 @@ use quorate::internals::member::ids::member_id;
 use std::process::Command;
 use tempfile::TempDir;
 
-const IGNORED_TOKEN: &str = "ignores its discovery token";
-
 /// Runs a tool with one endpoint. Returns all of its output, as an error if it fails.
 fn run(endpoint: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(QUORATE).args(arguments).env("ETCDCTL_ENDPOINTS", endpoint).output().unwrap();
@@ -50,18 +48,17 @@ fn two_voters_beside_a_ready_standby_are_a_problem() {
 }
 
 #[test]
-fn a_lone_member_that_ignores_its_token_is_a_problem_until_it_heals() {
+fn a_lone_member_with_keys_takes_an_unused_token_and_its_size() {
     let (service, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
     let mut member = Member::new(QUORATE, dir.path(), "early");
     member.start_alone(&[]);
-    wait_for_no_problem(&member);
+    member.wait_until("a write", || run(&member.client_url, &["ctl", "put", "/k", "kept"]).is_ok());
 
     member.start(&new_token(&service, 3), &[]);
-    wait_for_problem(&member, IGNORED_TOKEN);
-    member.wait_until("the warning", || member.process.log_text().contains(IGNORED_TOKEN));
-
-    run(&member.client_url, &["healing", "on", "--size", "3"]).unwrap();
+    let has_size = |text: String| text.lines().any(|line| line.split_whitespace().eq(["size:", "3"]));
+    member.wait_until("the size of the token", || run(&member.client_url, &["healing"]).is_ok_and(has_size));
     wait_for_no_problem(&member);
+    assert!(run(&member.client_url, &["ctl", "get", "/k"]).unwrap().contains("kept"));
 }
 
 #[test]
@@ -77,9 +74,10 @@ fn the_only_founder_of_a_token_is_no_problem() {
         member.wait_until("its start", || member.process.log_text().contains("ready to serve"));
         wait_for_no_problem(&member);
         member.stop();
-        assert!(!member.process.log_text().contains(IGNORED_TOKEN));
+        assert!(!member.process.log_text().contains("begins again"));
 
-        // The directories of etcd and of early releases lack this note.
+        // The directories of etcd and of early releases lack these notes.
+        std::fs::remove_file(member.data_dir.join("member/notes/bootstrap-settings")).unwrap();
         let removed = std::fs::remove_file(member.data_dir.join("member/notes/founded-by-token"));
         assert_eq!(removed.is_ok(), has_note);
         std::fs::remove_file(&member.process.log).unwrap();

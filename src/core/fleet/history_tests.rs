@@ -66,6 +66,50 @@ fn a_cluster_admits_only_data_of_its_own_history() {
     }
 }
 
+/// In each row but the first of a rule, one of its conditions is false.
+#[test]
+fn an_empty_machine_gets_only_a_place_that_waits_for_it() {
+    for (listed, machine, expected) in [
+        // An operator has added its address.
+        ("", "", "Answer(Admitted { id: 5"),
+        ("has-run", "", "Propose"),
+        ("elsewhere", "", "Propose"),
+        ("spare", "", "Propose"),
+        ("", "has-data", "Propose"),
+        // The place belongs to its name and address.
+        ("named", "on-list", "Answer(Admitted { id: 5"),
+        ("named", "derived", "Answer(Admitted { id: 5"),
+        ("named", "", "Propose"),
+        ("named", "on-list renamed", "Propose"),
+        ("named has-run", "on-list", "Propose"),
+        ("named elsewhere", "on-list", "Propose"),
+        // It has the ID of the member.
+        ("named elsewhere", "same-id", "Answer(Admitted { id: 5"),
+        ("named has-run", "same-id has-data", "Answer(Admitted { id: 5"),
+        ("named has-run", "same-id", "Answer(Replaced { id: 5"),
+    ] {
+        let info = MemberInfo {
+            name: if listed.contains("named") { "n" } else { "" }.into(),
+            peer_urls: vec![if listed.contains("elsewhere") { "other" } else { "own" }.into()],
+            incarnation: listed.contains("has-run").into(),
+            standby: listed.contains("spare"),
+            standby_kind: crate::proto::state::StandbyKind::Spare,
+            ..MemberInfo::default()
+        };
+        let request = JoinRequest {
+            id: if machine.contains("same-id") { 5 } else { 9 },
+            name: if machine.contains("renamed") { "other" } else { "n" }.into(),
+            incarnation: machine.contains("has-data").into(),
+            is_on_list: machine.contains("on-list"),
+            derived_id: if machine.contains("derived") { 5 } else { 6 },
+            ..request()
+        };
+        let members = BTreeMap::from([(5, info)]);
+        let judgement = format!("{:?}", door(&members, Lineage::default(), true).judge(&request));
+        assert!(judgement.starts_with(expected), "{judgement} for {machine:?} at {listed:?}");
+    }
+}
+
 #[test]
 fn a_full_cluster_tells_a_member_that_it_was_removed() {
     let (members, removed) = (BTreeMap::new(), BTreeSet::from([9]));

@@ -137,6 +137,12 @@ impl Machine {
         &self.knowledge.problem
     }
 
+    /// The peer URLs at which other members may answer.
+    #[must_use]
+    pub fn known_urls(&self) -> Vec<String> {
+        self.knowledge.urls()
+    }
+
     /// Whether this process has passed its probation, so that a member that it starts needs none.
     #[must_use]
     pub fn has_served(&self) -> bool {

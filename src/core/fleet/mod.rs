@@ -11,6 +11,7 @@
 //! | has no data | a member that admits it | a newcomer, and then a member |
 //! | has no data | a full cluster | a forwarder, after its [probation](crate::replica::Probation) |
 //! | has no data | no member, although it knows that the cluster has formed | nothing: it gives up |
+//! | has begun alone, and then gets a token | see [`LoneStep`] | a machine without data, the owner of the token, or nothing |
 //! | has data | a leader | a member |
 //! | has data | no leader, but a member that lists it again | a member that returns |
 //! | has data | no leader, but a full cluster | a forwarder, after its probation |
@@ -24,6 +25,8 @@
 //!
 //! The leader's part is in `replica::membership::healing`, except for [`Token::claim`].
 
+mod address;
+mod copies;
 mod door;
 mod forwarder;
 #[cfg(test)]
@@ -40,10 +43,12 @@ mod steps;
 mod tests;
 mod token;
 
+pub use address::{AddressChoice, Check, Path};
+pub use copies::{KeyOwner, urls_of_original};
 pub use door::{Door, Judgement};
 pub use machine::Machine;
 pub use protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 pub use readiness::{MemberStart, Readiness, StartSignal};
 pub use route::{ClientPath, Route};
 pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Settings};
-pub use token::{Claim, Token, TokenOwner};
+pub use token::{Claim, LoneStep, Token, TokenOwner};

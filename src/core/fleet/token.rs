@@ -61,3 +61,61 @@ impl Token {
         }
     }
 }
+
+/// What the only member of a cluster does when it gets a token, or is restored with one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoneStep {
+    /// The token is its own, so it runs.
+    Continue,
+    /// It has never stored anything, so it deletes its data directory and begins as a new machine.
+    Discard,
+    /// It registers its cluster, and reads the token again.
+    Claim,
+    /// It keeps its data, and does not run.
+    Refuse,
+}
+
+impl Token {
+    /// Decides for the only member of `cluster`, which is at `peer_urls`.
+    #[must_use]
+    pub fn step_for_lone(&self, cluster: u64, peer_urls: &[String], has_data: bool) -> LoneStep {
+        // All members that have begun with the default settings have the same cluster ID.
+        let is_own = |owner: &TokenOwner| {
+            owner.id == cluster
+                && (!owner.founders.is_empty() || owner.present_urls.as_deref() == Some(peer_urls))
+        };
+        match self {
+            Self::Owned(owner) if is_own(owner) => LoneStep::Continue,
+            _ if !has_data => LoneStep::Discard,
+            Self::Open => LoneStep::Claim,
+            Self::Owned(_) | Self::Missing(_) => LoneStep::Refuse,
+        }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_lone_member_runs_only_with_its_own_token() {
+    use LoneStep::{Claim, Continue, Discard, Refuse};
+    let owned = |id, is_founded: bool, urls: &str| {
+        let founders = is_founded.then(|| (1, Default::default())).into_iter().collect();
+        Token::Owned(TokenOwner {
+            id,
+            founders,
+            present_urls: Some(urls.split(' ').map(str::to_owned).collect()),
+        })
+    };
+    for (token, without_data, with_data) in [
+        (Token::Open, Discard, Claim),
+        (Token::Missing(String::new()), Discard, Refuse),
+        (owned(7, false, "own"), Continue, Continue),
+        (owned(7, true, "earlier"), Continue, Continue),
+        (owned(8, false, "own"), Discard, Refuse),
+        (owned(8, true, "own"), Discard, Refuse),
+        (owned(7, false, "other"), Discard, Refuse),
+        (owned(7, false, "own other"), Discard, Refuse),
+    ] {
+        let steps = [false, true].map(|has_data| token.step_for_lone(7, &["own".to_owned()], has_data));
+        assert_eq!(steps, [without_data, with_data], "{token:?}");
+    }
+}

@@ -11,7 +11,7 @@ pub(crate) struct Advice {
     pub(crate) remedy: Cow<'static, str>,
 }
 
-/// An operator has probably removed one of three voters.
+/// Before command version 9, the removal of one of three voters has this result.
 pub(crate) const TWO_VOTERS: Advice = Advice {
     meaning: Cow::Borrowed(
         "the cluster keeps only two voters and survives no failure, although a standby could vote",
@@ -19,16 +19,21 @@ pub(crate) const TWO_VOTERS: Advice = Advice {
     remedy: Cow::Borrowed("Run `quorate healing --size 3`."),
 };
 
-/// The machine has probably started before it got its settings.
-pub(crate) const TOKEN_IGNORED: Advice = Advice {
-    meaning: Cow::Borrowed(
-        "this member is a cluster of its own, and ignores its discovery token because it already had data",
-    ),
-    remedy: Cow::Borrowed(
-        "If other machines should join it, run `quorate healing on --size 3`. If it should \
-             join the others, stop it and move its data directory away (healing.md).",
-    ),
-};
+/// The discovery service has dropped the token for this reason, and does not take it again.
+pub(crate) fn of_gone_token(reason: &str) -> Advice {
+    Advice {
+        meaning: format!("no new machine can join, because the discovery token is gone: {reason}").into(),
+        remedy: "etcd's public service drops a token after 12 hours. Give all machines -peers, or a token of your own service (healing.md).".into(),
+    }
+}
+
+/// A notice, because self-healing has found no better voter.
+pub(crate) fn of_crowded_zone(zone: &str) -> String {
+    format!(
+        "the quorum does not survive the loss of the zone {zone}. The standbys of the other zones cannot take a vote \
+         now: check that they run, and have enough free space"
+    )
+}
 
 /// Why a member without a state refuses a request. `quorate status` looks for this text.
 pub(crate) const USERS_UNKNOWN: &str =

@@ -15,7 +15,7 @@ use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{is_healthy, readiness};
 use crate::frontend::shared::statistics::counters::{Counters, FAILURE_STATUSES, RequestKind};
-use crate::member::{Member, Summary, Traffic};
+use crate::member::{Member, Summary, TokenProblem, Traffic};
 use crate::replica::{Condition, MemberInfo};
 use crate::store::ClusterTime;
 use bytes::Bytes;
@@ -71,13 +71,23 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let survivor = app.member.survivor(&status);
     let clock_ahead_seconds = app.member.clock_ahead_seconds();
     let has_wrong_clock = clock_ahead_seconds != 0 && ![0, status.id].contains(&status.condition.leader);
+    let (token_gone, token_notice) = match status.token_problem.as_deref() {
+        Some(TokenProblem::Gone(reason)) => (Some(advice::of_gone_token(reason)), None),
+        Some(TokenProblem::NeedsPeers(reason)) => {
+            (None, Some(format!("new machines need -peers to join: {reason}")))
+        }
+        Some(TokenProblem::Lost) | None => (None, None),
+    };
     let mistakes = [
         has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
         app.member.is_refused(&status).then_some(advice::REFUSED),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
-        app.member.ignores_token().then_some(advice::TOKEN_IGNORED),
+        token_gone,
     ];
+    let crowded = healing.crowded_zone(&state.member_infos).filter(|_| status.is_leader());
+    let notices =
+        leftovers.lost_writes.into_iter().chain(token_notice).chain(crowded.map(advice::of_crowded_zone));
     let document = MemberStatus {
         id: hex(status.id),
         name: status.name.clone(),
@@ -103,13 +113,13 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         alarm_advice: alarms.iter().map(|name| (*name, advice::of_alarm(name, heals))).collect(),
         alarms: alarms.into_iter().map(str::to_owned).collect(),
         mistakes: mistakes.into_iter().flatten().collect(),
-        notices: leftovers.lost_writes,
+        notices: notices.collect(),
         secret: Some(app.config.secret_fingerprints.clone()),
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         self_healing: heals,
         awaited_voters: status.awaited_voters.clone(),
         survivor,
-        token_lost: status.has_lost_token,
+        token_lost: status.has_lost_token(),
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,

@@ -155,7 +155,7 @@ fn member(metrics: &mut Metrics, app: &App) {
     gauge(
         "quorate_token_lost",
         "Whether this member leads, and its discovery token belongs to another cluster.",
-        status.has_lost_token.into(),
+        status.has_lost_token().into(),
     );
     gauge("quorate_raft_term", "Current Raft term.", status.condition.term);
     gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);

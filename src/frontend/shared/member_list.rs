@@ -58,7 +58,7 @@ pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
         let machine = Machine {
             own: status.id,
             urls: &app.config.browsers.client_urls,
-            has_address: crate::net::tcp::has_address,
+            has_address: crate::net::local_addresses::has_address,
         };
         machine.replace_loopback_urls(&mut members, origin, is_silent);
     }

@@ -29,11 +29,11 @@ use super::peers::connections::Peers;
 use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
 use crate::system::supervisor::Supervisor;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use hyper::{Request, Response};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 
@@ -48,10 +48,7 @@ struct Shared {
     phase: watch::Receiver<String>,
     /// Whether this member creates the cluster, which has no users yet.
     is_founding: bool,
-    /// See [`Status::has_lost_token`](super::Status::has_lost_token).
-    has_lost_token: AtomicBool,
-    /// Whether this member has a discovery token, but has not founded its cluster from it.
-    has_unused_token: AtomicBool,
+    token_problem: ArcSwapOption<super::TokenProblem>,
     leftovers: ArcSwap<Leftovers>,
     long_work: LongWork,
     supervisor: Supervisor,
@@ -81,8 +78,7 @@ impl Handle {
             running: SetOnce::new(),
             phase,
             is_founding,
-            has_lost_token: AtomicBool::new(false),
-            has_unused_token: AtomicBool::new(false),
+            token_problem: ArcSwapOption::empty(),
             leftovers: ArcSwap::default(),
             long_work: LongWork::new(),
             supervisor: Supervisor::current(),

@@ -7,7 +7,7 @@ use crate::member::error::BackendError;
 use crate::member::metrics::Metrics;
 use crate::member::stall::Thread;
 use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
-use crate::member::status::{Alarm, Status, Traffic};
+use crate::member::status::{Alarm, Status, TokenProblem, Traffic};
 use crate::member::view::{ClockReading, Summary};
 use crate::replica::Lineage;
 use crate::store::ClusterTime;
@@ -85,7 +85,7 @@ impl Handle {
             cluster_id: known.cluster_id,
             leader_uptime: known.leader_since.elapsed(),
             leader_contact: running.clock.since_leader_contact(),
-            has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
+            token_problem: self.0.token_problem.load_full(),
             awaited_voters: Vec::new(),
             core_delay: running.clock.since_progress(),
             expired: known.expired,
@@ -132,21 +132,8 @@ impl Handle {
         self.running().map_or(0, |running| running.peers.clocks().seconds_ahead())
     }
 
-    pub(crate) fn set_token_lost(&self, is_lost: bool) {
-        self.0.has_lost_token.store(is_lost, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set_token_unused(&self) {
-        self.0.has_unused_token.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether this member is alone beside a token that it does not use. An operator who has turned
-    /// self-healing on or off has decided what becomes of the token.
-    pub(crate) fn ignores_token(&self) -> bool {
-        let summary = self.summary();
-        self.0.has_unused_token.load(Ordering::Relaxed)
-            && summary.members.len() == 1
-            && summary.healing.is_none()
+    pub(crate) fn set_token_problem(&self, problem: Option<TokenProblem>) {
+        self.0.token_problem.store(problem.map(Arc::new));
     }
 
     /// Returns why this member refuses all requests for keys, including reads of its own state.

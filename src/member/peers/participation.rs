@@ -208,7 +208,8 @@ pub(crate) fn replaced_message(id: u64, audience: Audience) -> String {
     let recover = audience.choose("`quorate recover`", "`Server::recover`");
     format!(
         "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
-         missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
+         missing in this one, so it must not vote. Put the old data directory back. If that member runs elsewhere, give this machine \
+         another peer address. If its data is lost, remove it with \
          {remove}, add it again with {add}, and start it with an empty data directory and {join}. If the others have no \
          leader, first use {recover} on one that has its data"
     )

@@ -15,6 +15,7 @@ mod builder;
 #[cfg(feature = "server")]
 mod cli;
 mod healing;
+pub(super) mod peer_address;
 mod port;
 mod secret;
 mod validate;
@@ -88,7 +89,7 @@ pub struct Config {
     /// The URLs that other members use to reach this one. The cluster notices if they differ at a later start.
     pub initial_advertise_peer_urls: Vec<HttpUrl>,
     /// With `-peer-addr auto`: where the address comes from, or why there is none.
-    pub(crate) peer_address_source: Option<Result<String, String>>,
+    pub(crate) peer_address_source: Option<Result<peer_address::AddressSource, String>>,
     /// Whether `listen_client_urls` follow from `-addr`.
     pub(crate) listens_on_addr: bool,
     /// Whether `listen_peer_urls` follow from `-peer-addr`.

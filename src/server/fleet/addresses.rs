@@ -4,6 +4,7 @@
 //! moved, they need the addresses in `-initial-cluster` or at the discovery service. These are only
 //! hints: each member proves its identity wherever it answers.
 
+use super::own_address::has_one_voter;
 use crate::discovery::{self, DiscoveryRequest, DiscoveryService};
 use crate::member::Member;
 use crate::member::driver::input::DriverInput;
@@ -11,7 +12,6 @@ use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
 use crate::server::StartError;
 use crate::server::config::Config;
-use crate::text::setting::Audience;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -49,7 +49,7 @@ pub(crate) async fn find_members(
     };
     tokio::select! {
         () = search => {}
-        () = stop_if_copied(&handle, &peers, &driver, introduced, config.audience) => {}
+        () = stop_if_copied(&handle, &peers, &driver, introduced, &config) => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
 }
@@ -63,14 +63,21 @@ async fn stop_if_copied(
     peers: &Peers,
     driver: &mpsc::Sender<DriverInput>,
     mut introduced: watch::Receiver<Vec<String>>,
-    audience: Audience,
+    config: &Config,
 ) {
     let (id, summary) = (handle.status().id, handle.summary());
-    let own = summary.members.get(&id).filter(|_| summary.members.len() > 1);
-    let mut urls = own.map_or_default(|own| own.peer_urls.clone());
+    let mut urls = summary.members.get(&id).map_or_default(|own| own.peer_urls.clone());
+    // Nobody refuses a copy of the only voter. Its original may only have been cut off at this start.
+    let keeps_asking = has_one_voter(&summary) && urls != config.own_peer_urls();
     loop {
         if let Some(url) = peers.find_copy(&urls).await {
-            let _ = driver.send(DriverInput::Copied(StartError::Copied { id, url }.message(audience))).await;
+            let _ = driver
+                .send(DriverInput::Copied(StartError::Copied { id, url }.message(config.audience)))
+                .await;
+        }
+        if keeps_asking {
+            sleep(DISCOVERY_INTERVAL).await;
+            continue;
         }
         if introduced.changed().await.is_err() {
             return std::future::pending().await;

@@ -332,6 +332,7 @@ impl Agent {
         let (Host::Starting { phase, stored_id, .. }, Some(service)) = (host, self.service.clone()) else {
             unreachable!("only a machine without data registers at a service")
         };
+        Box::pin(super::address_watch::await_right_address(&self.config)).await;
         let founder = DiscoveryRequest {
             service,
             name: self.config.name.clone(),

@@ -10,10 +10,12 @@
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
+//! | `address_watch` | checks and corrects the address of `-peer-addr auto` |
 //! | `own_address` | updates the listed address of the only voter |
-//! | `restored` | lets a restored cluster heal itself |
+//! | `restored` | lets a cluster heal itself that was restored, or has taken an unused token |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 
+pub(super) mod address_watch;
 pub(super) mod addresses;
 pub(super) mod agent;
 mod client;

@@ -1,10 +1,18 @@
-//! Updates the listed address of a member that has moved, if it is the only voter.
+//! Updates the listed address of a member that has moved, if it is the only voter and no copy.
 
+use crate::fleet::urls_of_original;
 use crate::member::handle::Handle;
 use crate::member::{Summary, notes};
+use crate::net::local_addresses::has_address;
 use crate::replica::MemberChange;
-use crate::server::config::Config;
+use crate::server::StartError;
+use crate::server::config::{Config, HttpUrl};
+use crate::server::port_settings::transport_config;
+use crate::server::start::member::RecoveredMember;
+use crate::server::tls::TlsPorts;
+use crate::server::wiring::peer_identity;
 use crate::storage::{DataDir, Identity};
+use crate::transport::find_copy;
 use std::sync::{Arc, Weak};
 
 /// The peer URLs in the settings of this start and of the one before.
@@ -46,6 +54,31 @@ impl OwnAddress {
         if let Some(dir) = self.dir.upgrade().filter(|_| self.lacks_note) {
             notes::save_last_peer_urls(&dir, &self.present);
         }
+    }
+}
+
+/// Fails if the only voter still answers at its earlier address. A copy of it would have a quorum too, so this runs before
+/// the member serves.
+pub(crate) async fn check_no_original(
+    config: &Config,
+    tls: &TlsPorts,
+    member: &RecoveredMember,
+) -> Result<(), StartError> {
+    let RecoveredMember { identity, recovered, .. } = member;
+    let earlier = notes::last_peer_urls(&config.data_dir()).unwrap_or_else(|| identity.peer_urls.clone());
+    // Behind NAT, the machine never has its address.
+    let ip_of = |url: &str| url.parse::<HttpUrl>().ok()?.ip().filter(|_| config.listens_on_peer_addr);
+    let lacks = |url: &str| ip_of(url).is_some_and(|ip| !has_address(ip));
+    let urls = urls_of_original(
+        identity.member_id,
+        &recovered.state.membership.voters,
+        &config.own_peer_urls(),
+        &earlier,
+        lacks,
+    );
+    match find_copy(&peer_identity(config, identity), &transport_config(config, tls), &urls).await {
+        Some(url) => Err(StartError::Copied { id: identity.member_id, url }),
+        None => Ok(()),
     }
 }
 

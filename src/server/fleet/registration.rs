@@ -3,11 +3,12 @@
 //! After a recovery without a quorum, the old voters may return as a second cluster. As soon as they have the
 //! alarm `SPLIT`, they no longer write to the token.
 
-use crate::discovery::{self, DiscoveryService, RunningCluster};
+use crate::discovery::{self, DiscoveryService, RunningCluster, Unregistered};
 use crate::fleet::Claim;
 use crate::member::handle::Handle;
-use crate::member::{Alarm, ids};
+use crate::member::{Alarm, TokenProblem, ids};
 use crate::text::setting::Audience;
+use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -17,24 +18,17 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often it checks the token. The service may have lost it, or a former leader may have written to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Problem {
-    /// The service does not answer, or refuses the request.
-    Service,
-    /// The token belongs to another cluster.
-    Lost,
-}
-
-pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
+/// `has_peers` says that the settings name members, so that new machines can do without the token.
+pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, handle: Handle) {
     let mut checked: Option<(Vec<String>, Instant)> = None;
-    let mut logged: Option<Problem> = None;
+    let mut logged: Option<Discriminant<Unregistered>> = None;
     loop {
         sleep(INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
         let healing = summary.healing_settings();
         if status.condition.leader != status.id || !healing.is_on {
             checked = None;
-            handle.set_token_lost(false);
+            handle.set_token_problem(None);
             continue;
         }
         let mut peer_urls: Vec<String> =
@@ -48,27 +42,37 @@ pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
         // The outdated one of two clusters must not attract new machines.
         if status.alarms.contains(&Alarm::Split) {
             if let Ok(token) = discovery::read_token(&service, ids::cluster_id, Audience::Operator).await {
-                handle.set_token_lost(token.claim(status.cluster_id, &peer_urls) == Claim::Lost);
+                let is_lost = token.claim(status.cluster_id, &peer_urls) == Claim::Lost;
+                handle.set_token_problem(is_lost.then_some(TokenProblem::Lost));
             }
             checked = Some((peer_urls, Instant::now()));
             continue;
         }
 
         let cluster = RunningCluster { id: status.cluster_id, size: healing.size, peer_urls: &peer_urls };
-        match discovery::register_cluster(&service, ids::cluster_id, cluster).await {
-            Ok(is_own) => {
-                handle.set_token_lost(!is_own);
-                if !is_own && logged.replace(Problem::Lost) != Some(Problem::Lost) {
-                    tracing::error!(url = %service, "the discovery token belongs to another cluster, which new machines will join. Stop that cluster, and give all members a new token");
-                } else if is_own && logged.take().is_some() {
-                    tracing::info!(url = %service, "the discovery token leads to the present members again");
-                }
-            }
-            Err(reason) if logged.replace(Problem::Service) != Some(Problem::Service) => {
-                tracing::warn!(url = %service, reason, "cannot register the present members at the discovery token. New machines may need -peers to find them");
-            }
-            Err(_) => {}
+        let failure = discovery::register_cluster(&service, ids::cluster_id, cluster).await.err();
+        if std::mem::replace(&mut logged, failure.as_ref().map(discriminant)) != logged {
+            log_change(&service, failure.as_ref());
         }
+        handle.set_token_problem(failure.map(|failure| match failure {
+            Unregistered::Lost => TokenProblem::Lost,
+            Unregistered::Refused(reason) if !has_peers => TokenProblem::Gone(reason),
+            Unregistered::Refused(reason) | Unregistered::Unanswered(reason) => {
+                TokenProblem::NeedsPeers(reason)
+            }
+        }));
         checked = Some((peer_urls, Instant::now()));
+    }
+}
+
+fn log_change(service: &DiscoveryService, failure: Option<&Unregistered>) {
+    match failure {
+        None => tracing::info!(url = %service, "the discovery token leads to the present members again"),
+        Some(Unregistered::Lost) => {
+            tracing::error!(url = %service, "the discovery token belongs to another cluster, which new machines will join. Stop that cluster, and give all members a new token");
+        }
+        Some(Unregistered::Refused(reason) | Unregistered::Unanswered(reason)) => {
+            tracing::warn!(url = %service, reason, "cannot register the present members at the discovery token. New machines may need -peers to find them");
+        }
     }
 }

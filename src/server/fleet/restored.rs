@@ -1,18 +1,15 @@
-//! Lets a restored cluster heal itself, like one that was founded with the same settings.
-//!
-//! The settings of the start decide this, and not those of the restore. So members that were each restored alone, and
-//! then get the same token, all register there and report each other.
+//! Lets a cluster that was restored, or has taken an unused token, heal itself like one that was founded with the same settings.
 
-use crate::discovery::{self, DiscoveryService};
 use crate::member::handle::Handle;
 use crate::member::notes;
 use crate::replica::{HealingSettings, MemberChange};
 use crate::server::config::Config;
 use crate::storage::{DataDir, StorageError};
+use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether this member was restored, and has had a token, or a list and a secret, at each start since then.
 ///
@@ -26,29 +23,26 @@ pub(crate) fn is_restored_for_fleet(config: &Config, dir: &DataDir) -> Result<bo
     Ok(is_restored)
 }
 
-/// Gives the first settings to a cluster that has none, with the size of the token. Its only member cannot know that
-/// size from the number of voters.
-pub(crate) async fn configure(service: DiscoveryService, handle: Handle, settings: HealingSettings) {
-    let mut is_logged = false;
-    while handle.summary().healing.is_none() {
+/// Gives the cluster the `size` of the token that it has taken, because its only member cannot know that from the number of
+/// voters. A cluster without settings also gets the `first` ones.
+pub(crate) async fn configure(handle: Handle, dir: Weak<DataDir>, size: u32, first: Option<HealingSettings>) {
+    loop {
         sleep(INTERVAL).await;
         let summary = handle.summary();
-        if summary.is_founding || summary.healing.is_some() {
+        if summary.is_founding {
             continue;
         }
-        match discovery::read_size(&service).await {
-            Ok(size) => {
-                let settings =
-                    HealingSettings { size: Some(size.try_into().unwrap_or(u32::MAX)), ..settings };
-                let id = handle.status().id;
-                _ = handle
-                    .change_members(MemberChange::Configure { id, settings, only_if_unset: true })
-                    .await;
-            }
-            Err(reason) if !std::mem::replace(&mut is_logged, true) => {
-                tracing::warn!(url = %service, reason, "no machine can join this restored member until it has read its discovery token");
-            }
-            Err(_) => {}
+        let Some(settings) = summary.healing.map_or(first, |_| Some(HealingSettings::default())) else {
+            break;
+        };
+        let settings =
+            HealingSettings { size: first.and_then(|first| first.size).or(Some(size)), ..settings };
+        let change = MemberChange::Configure { id: handle.status().id, settings, only_if_unset: false };
+        if handle.change_members(change).await.is_ok() {
+            break;
         }
+    }
+    if let Some(Err(error)) = dir.upgrade().map(|dir| notes::forget_token_size(&dir)) {
+        tracing::warn!(%error, "the next start will give the cluster the size of its token again");
     }
 }

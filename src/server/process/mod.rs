@@ -4,6 +4,7 @@ pub(crate) mod orders;
 mod systemd;
 
 use super::config::{Config, HttpUrl};
+use super::fleet::address_watch::AddressWatch;
 use super::fleet::agent::SharedMachine;
 use super::launch::Purpose;
 use super::recover::RecoveryPlan;
@@ -134,35 +135,36 @@ fn fail(error: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
+async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
     let ((mut terminate, mut interrupt), for_deadline) = match (stop_signals(), stop_signals()) {
         (Ok(first), Ok(second)) => (first, second),
         (Err(error), _) | (_, Err(error)) => return fail(&format!("cannot listen for signals: {error}")),
     };
     tokio::spawn(enforce_exit(
         for_deadline,
-        EXIT_TIMEOUT.saturating_add(config.election_timeout.saturating_mul(6)),
+        EXIT_TIMEOUT.saturating_add(settings.election_timeout.saturating_mul(6)),
     ));
     let mut systemd = Systemd::from_env();
-    systemd.takes_over = matches!(Way::of(&config), Way::TakeOver(_));
+    systemd.takes_over = matches!(Way::of(&settings), Way::TakeOver(_));
     // Without certificates, there is nothing to reload, and the signal ends the process when its
     // terminal closes. Catch the signal before the start, which may take long.
-    let uses_tls = config.ports().iter().any(|port| port.settings().is_some());
+    let uses_tls = settings.ports().iter().any(|port| port.settings().is_some());
     let reloads = uses_tls || systemd.is_present();
     let hangup = if reloads { signal(SignalKind::hangup()).map(Some) } else { Ok(None) };
     let mut hangup = match hangup {
         Ok(hangup) => hangup,
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
-    let machine = SharedMachine::new(&config, true);
+    let machine = SharedMachine::new(&settings, true);
     let (mut warnings, mut purpose, mut kept) = (warnings, Purpose::Run, KeptPorts::default());
-    let (mailbox, mut order) = (Mailbox::new(&config.data_dir()), None::<Order>);
+    let (mut address, mut order) = (AddressWatch::new(&settings, &machine), None::<Order>);
     loop {
+        let mailbox = Mailbox::new(&settings.data_dir());
         let phase = watch::Sender::default();
         let reporter = tokio::spawn(report_start(systemd, phase.subscribe(), machine.clone()));
         let mut tasks = JoinSet::new();
-        let small_revisions = config.small_revisions || order.is_some_and(|order| order.small_revisions);
-        let config = Config { small_revisions, ..config.clone() };
+        let small_revisions = settings.small_revisions || order.is_some_and(|order| order.small_revisions);
+        let config = Config { small_revisions, ..settings.clone() };
         let launch = launch_when_admitted(
             &machine,
             &config,
@@ -173,26 +175,32 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             &mut kept,
         );
         let launched = tokio::select! {
-            server = launch => server.map_err(|error| error.for_operator()),
+            launched = launch => Break(launched),
+            moved = address.await_change(&settings, None), if order.is_none() => Continue(moved),
             _ = terminate.recv() => return ExitCode::SUCCESS,
             _ = interrupt.recv() => return ExitCode::SUCCESS,
         };
-        if let (Err(error), Some(order)) = (&launched, order) {
-            mailbox.reply(order, Answer::Failed(error.clone())).await;
-        }
-        let mut server = match launched {
-            Ok(server) => server,
-            Err(error) if needs_operator(&config) => {
-                logging::print_failure(&error);
-                return DO_NOT_RESTART.into();
+        let launched = match launched {
+            Break(Ok(server)) => Break(server),
+            Break(Err(error)) => return fail_to_start(&error, &config, &mailbox, order).await,
+            Continue(moved) => {
+                tasks.shutdown().await;
+                Continue(moved)
             }
-            Err(error) => return fail(&error),
         };
         systemd = match reporter.await {
             Ok(systemd) => systemd,
             Err(error) => return fail(&format!("cannot report the start to systemd: {error}")),
         };
+        let mut server = match launched {
+            Break(server) => server,
+            Continue(moved) => {
+                (settings, purpose) = (moved, Purpose::Run);
+                continue;
+            }
+        };
 
+        let member = server.handle();
         let next = tokio::select! {
             ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => match ended {
                 Err(end) if end.cause() == StopCause::Superseded && !needs_operator(&config) => {
@@ -202,10 +210,15 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             },
             _ = terminate.recv() => Break(Ok("SIGTERM")),
             _ = interrupt.recv() => Break(Ok("SIGINT")),
+            moved = address.await_change(&config, Some(&member)) => {
+                settings = Config { small_revisions: settings.small_revisions, ..moved };
+                Continue((Purpose::Run, None))
+            }
             // The clients of this machine are better off with the members than with its old data.
             () = server.crowded_out.cancelled() => Continue((Purpose::Forward, None)),
             (order, plan) = await_recovery(&mailbox, &server, order) => Continue((plan.purpose(), Some(order))),
         };
+        drop(member);
         (purpose, order) = match next {
             Continue(next) => next,
             Break(ended) => {
@@ -218,6 +231,24 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             _ => {}
         }
     }
+}
+
+/// Reports the error to the log, and to the command that has given an `order`.
+async fn fail_to_start(
+    error: &StartError,
+    config: &Config,
+    mailbox: &Mailbox,
+    order: Option<Order>,
+) -> ExitCode {
+    let message = error.for_operator();
+    if let Some(order) = order {
+        mailbox.reply(order, Answer::Failed(message.clone())).await;
+    }
+    logging::print_failure(&message);
+    if needs_operator(config) || matches!(error, StartError::Copied { .. } | StartError::OtherCluster(_)) {
+        return DO_NOT_RESTART.into();
+    }
+    ExitCode::FAILURE
 }
 
 /// Reports the end of the `last` recovery, and waits until an operator orders one.

@@ -3,8 +3,8 @@
 //! The usual cause is a name with only IPv6 addresses beside a listener on 0.0.0.0. An address of another machine, or
 //! another port, may belong to a proxy or to NAT, so it proves nothing.
 
+use crate::net::local_addresses::has_address;
 use crate::net::resolver;
-use crate::net::tcp::has_address;
 use crate::server::config::{Config, HttpUrl};
 use crate::text::setting::Setting;
 use futures_util::future::join_all;

@@ -10,6 +10,7 @@ use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, join, saved_data};
 use crate::discovery::FoundMember;
+use crate::fleet::KeyOwner;
 use crate::member::{ids, notes};
 use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
@@ -111,7 +112,7 @@ pub(crate) async fn create_member(
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { state: ClusterState::Existing, .. } => {
             let agent = agent.filter(|_| config.has_list_for_token());
-            let key = agent.map(|_| notes::first_key(dir)).transpose()?;
+            let key = agent.map(|_| first_key(config, dir)).transpose()?;
             let joined = Box::pin(join_existing(config, tls, agent.zip(key.as_ref()), phase)).await?;
             crash_point!("join.found");
             let member = create_joining_member(config, dir, joined, key)?;
@@ -148,9 +149,20 @@ async fn seek_cluster(
     agent: &Agent,
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
-    let key = notes::first_key(dir)?;
     let own_urls = config.own_peer_urls();
-    let member = match Box::pin(agent.seek(phase, fingerprint(&key))).await? {
+    let (key, outcome) = loop {
+        let key = first_key(config, dir)?;
+        match Box::pin(agent.seek(phase, fingerprint(&key))).await {
+            Err(StartError::Replaced { id }) if id == fingerprint(&key) => {
+                tracing::info!(
+                    "a member has the key of this data directory, which must be a copy: creating a new key"
+                );
+                notes::forget_first_key(dir)?;
+            }
+            outcome => break (key, outcome?),
+        }
+    };
+    let member = match outcome {
         Outcome::Founders(member_id, members) => {
             notes::save_founded_by_token(dir)?;
             check_no_strangers(config, &own_urls, &members, tls).await?;
@@ -183,7 +195,7 @@ pub(super) async fn join_if_running(
     phase: &watch::Sender<String>,
     founder_id: u64,
 ) -> Result<Option<RecoveredMember>, StartError> {
-    let key = notes::first_key(dir)?;
+    let key = first_key(config, dir)?;
     let member = match Box::pin(agent.seek_before_restore(phase, fingerprint(&key), founder_id)).await? {
         Outcome::MayFound => None,
         Outcome::Joined(joined) => Some(create_joining_member(config, dir, joined, Some(key))?),
@@ -312,6 +324,14 @@ pub(super) fn new_identity(
         incarnation: MemberKey::new(&key.0).fingerprint(),
         key,
     }
+}
+
+fn first_key(config: &Config, dir: &DataDir) -> Result<PrivateKey, StorageError> {
+    let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    notes::first_key(
+        dir,
+        &KeyOwner { name: config.name.clone(), peer_urls: config.own_peer_urls(), machine_id },
+    )
 }
 
 fn fingerprint(key: &PrivateKey) -> u64 {

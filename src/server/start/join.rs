@@ -156,16 +156,29 @@ pub(crate) async fn request_standby(
     Err(failure)
 }
 
-/// Returns the peer URL of a listed member that runs, and belongs to another cluster than `cluster_id`.
-pub(super) async fn find_other_cluster(config: &Config, cluster_id: u64, tls: &TlsPorts) -> Option<String> {
-    let client = &PeerClient::new(tls);
+/// The peer URLs of the other members in the list.
+pub(super) fn other_listed_urls(config: &Config) -> Vec<String> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let ask = async |url: String| {
+    let urls = others
+        .flat_map(|member| &member.peer_urls)
+        .filter(|url| !config.initial_advertise_peer_urls.contains(url));
+    urls.map(ToString::to_string).collect()
+}
+
+/// Returns one of these URLs at which a member answers whose cluster ID `is_wanted`.
+pub(super) async fn find_member(
+    config: &Config,
+    urls: &[String],
+    tls: &TlsPorts,
+    is_wanted: impl Fn(u64) -> bool + Copy,
+) -> Option<String> {
+    let client = &PeerClient::new(tls);
+    let ask = |url: String| async move {
         // Members that are at this step too do not answer, so the wait is short.
         let list = timeout(config.election_timeout * 2, fetch_members(client, &url)).await.ok()?.ok()?;
-        (list.cluster_id != cluster_id).then_some(url)
+        is_wanted(list.cluster_id).then_some(url)
     };
-    let asked: Vec<_> = others.flat_map(|member| &member.peer_urls).map(|url| ask(url.to_string())).collect();
+    let asked: Vec<_> = urls.iter().cloned().map(ask).collect();
     futures_util::future::join_all(asked).await.into_iter().flatten().next()
 }
 

@@ -1,5 +1,6 @@
 //! The sockets that a member listens on.
 
+use crate::net::local_addresses::has_address;
 use crate::net::{named_listener, resolver, tcp};
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
@@ -29,6 +30,11 @@ impl KeptPorts {
     /// Offers the open sockets to a new start.
     pub(crate) fn begin_start(&mut self) {
         self.previous = std::mem::take(&mut self.current);
+    }
+
+    /// Closes the sockets that this start has not taken, because its address has changed.
+    pub(crate) fn end_start(&mut self) {
+        self.previous.clear();
     }
 
     /// Returns the socket that the previous start had for this address, or else the result of `bind`.
@@ -68,7 +74,7 @@ impl Chosen {
     /// Says why other machines cannot reach a member that listens on these addresses of `url`.
     pub(crate) fn warning(self, url: &HttpUrl, addresses: &[SocketAddr]) -> Option<String> {
         let (Self::ByAddress(flag), Some(first)) = (self, addresses.first()) else { return None };
-        let mut own = addresses.iter().map(SocketAddr::ip).filter(|ip| tcp::has_address(*ip)).peekable();
+        let mut own = addresses.iter().map(SocketAddr::ip).filter(|ip| has_address(*ip)).peekable();
         if own.peek().is_none() {
             return Some(format!(
                 "this machine does not have the address {first}, so the member waits for it. Behind NAT, it never comes: \
@@ -152,7 +158,7 @@ async fn bind_in_advance(url: &HttpUrl, chosen: Chosen) -> io::Result<TcpListene
         tracing::warn!("{warning}");
     }
     let best =
-        addresses.iter().min_by_key(|address| (!tcp::has_address(address.ip()), address.ip().is_loopback()));
+        addresses.iter().min_by_key(|address| (!has_address(address.ip()), address.ip().is_loopback()));
     tcp::listen_in_advance(*best.expect("the lookup fails without an address"))
 }
 

@@ -8,6 +8,7 @@ pub(super) mod force_new_cluster;
 pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;
+pub(super) mod lone;
 pub(crate) mod member;
 pub(super) mod numbers;
 pub(super) mod peer_client;
@@ -19,5 +20,4 @@ pub(crate) mod saved_data;
 pub(super) mod strangers;
 #[cfg(feature = "server")]
 pub(super) mod takeover;
-pub(super) mod unused_token;
 pub(super) mod way;

@@ -53,6 +53,7 @@ impl Ports {
                 .await?;
         let metrics_addresses = addresses_of(&metrics);
         clients.extend(metrics);
+        kept.end_start();
         Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })
     }
 }

@@ -4,19 +4,19 @@
 //! `-initial-cluster`. Then they start from the same state. Their ids also depend on the backup, so
 //! members of the old cluster, and members that were restored from another backup, cannot join.
 //!
-//! With a discovery token, one member is restored alone, and the others join it (`fleet::restored`).
+//! With a discovery token, one member is restored alone. It takes the token first, so the others can only join it.
 
 use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, join_if_running, name_and_urls, with_ids,
 };
-use super::join;
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
-use crate::discovery::FoundMember;
-use crate::member::notes;
+use super::{join, lone};
+use crate::discovery::{self, FoundMember};
+use crate::member::{ids, notes};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
-use crate::replica::{BASELINE_VERSION, State};
+use crate::replica::{BASELINE_VERSION, Healing, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::server::fleet::agent::Agent;
@@ -62,7 +62,13 @@ pub enum RestoreError {
     /// The data directory already belongs to a member.
     #[error("{0} contains the data of a member; use an empty directory")]
     NotEmpty(String),
-    /// The data directory cannot be written.
+    /// Another cluster has formed from the discovery token, or was restored with it.
+    #[error(
+        "the discovery token belongs to a cluster already. If you have restored the backup on another machine, just start this one: it joins. \
+         Otherwise, stop all machines, empty their data directories, and restore with a new token"
+    )]
+    TokenTaken,
+    /// The data directory cannot be written, or the discovery service does not answer.
     #[error("{}", .0.for_operator())]
     Start(StartError),
 }
@@ -170,15 +176,49 @@ fn restore_from(
     if options.numbers == Numbers::Lowered {
         saved = saved.with_lowered_numbers(history_limits(config)).map_err(StartError::Backup)?;
     }
+    let cluster_id = founding_member(config, members.clone(), checksum, options.numbers).identity.cluster_id;
+    let size = if config.discovery_service().is_some() {
+        Some(block_on(take_token(config, cluster_id))?.ok_or(RestoreError::TokenTaken)?)
+    } else {
+        None
+    };
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
     notes::save_restored(&dir).map_err(StartError::from)?;
+    note_token(config, &dir, size)?;
     let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
     Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
+}
+
+/// Takes the discovery token of the settings, and returns its size. Returns `None` if it belongs to another cluster.
+async fn take_token(config: &Config, cluster_id: u64) -> Result<Option<usize>, StartError> {
+    let Some(service) = config.discovery_service() else { return Ok(None) };
+    Ok(Box::pin(discovery::claim_token(&service, ids::cluster_id, cluster_id, &config.own_peer_urls()))
+        .await?)
+}
+
+/// Records that the restore has taken a token of this size, if it has.
+fn note_token(config: &Config, dir: &DataDir, size: Option<usize>) -> Result<(), StartError> {
+    if let Some(size) = size {
+        notes::save_token_size(dir, size)?;
+        lone::note_settings(config, dir);
+    }
+    Ok(())
+}
+
+/// Runs a future on a thread of its own, because the caller may or may not be inside a runtime.
+fn block_on<T: Send>(work: impl Future<Output = Result<T, StartError>> + Send) -> Result<T, StartError> {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(StartError::Thread)?.block_on(work)
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(run).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// The members of the new cluster.
@@ -200,7 +240,7 @@ fn founders(config: &Config) -> Result<Vec<FoundMember>, RestoreError> {
 /// Tells an operator what to do after a restore with these settings. `source` is what the other members need.
 #[cfg(feature = "server")]
 pub(crate) fn step_after_restore(config: &Config, source: &str) -> String {
-    const JOINERS: &str = "the other machines with empty data directories. Do not restore them";
+    const JOINERS: &str = "the other machines with empty data directories";
     let healing = match config.first_healing_settings(true) {
         Some(_) => "",
         None => ", run `quorate healing on --size N`",
@@ -218,7 +258,7 @@ pub(crate) fn step_after_restore(config: &Config, source: &str) -> String {
             format!("Start it{healing}, and then start {JOINERS}")
         }
         (false, true) => format!(
-            "Give all machines a new discovery token. Start this member first{healing}, and then {JOINERS}"
+            "It has taken the discovery token. Give all machines this token, start this one{healing}, and start {JOINERS}"
         ),
         (false, false) => format!(
             "It is the only member. For more, start it with a new discovery token{healing}, and then {JOINERS}. \
@@ -248,15 +288,17 @@ pub(crate) async fn restore_unless_running(
     // A member that joins needs no file, and the file may have been deleted since the restore.
     let opened = open_saved(file, true);
     let checksum = opened.as_ref().map_or(0, |(_, checksum)| *checksum);
-    let token = restored_token(config, checksum, Numbers::Above(0));
-    let own = FoundingMember::new(config, config.own_peer_urls(), with_ids(members.clone(), &token), &token)
-        .identity;
+    let own = founding_member(config, members.clone(), checksum, Numbers::Above(0)).identity;
     if let Some(agent) = agent {
-        if let Some(member) = join_if_running(config, dir, agent, phase, own.member_id).await? {
+        // An earlier start may have ended after it had taken the token.
+        let has_token = notes::is_restored(dir)? && take_token(config, own.cluster_id).await?.is_some();
+        if !has_token && let Some(member) = join_if_running(config, dir, agent, phase, own.member_id).await? {
             tracing::info!("the cluster runs, so this member does not restore {}", file.display());
             return Ok(member);
         }
-    } else if let Some(url) = join::find_other_cluster(config, own.cluster_id, tls).await {
+    } else if let Some(url) =
+        join::find_member(config, &join::other_listed_urls(config), tls, |id| id != own.cluster_id).await
+    {
         return Err(StartError::Backup(format!(
             "a member of another cluster runs at {url}. To join it, start without `Config::restore`, and with {}. To \
              replace it with the backup, stop all its members first",
@@ -267,9 +309,18 @@ pub(crate) async fn restore_unless_running(
     let (records, checksum) = opened.map_err(|error| StartError::Backup(error.to_string()))?;
     let (saved, nodes) =
         load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+    notes::save_restored(dir)?;
+    let size = take_token(config, own.cluster_id).await?;
+    if let Some(agent) = agent.filter(|_| size.is_none() && config.discovery_service().is_some()) {
+        // Another machine was faster.
+        drop(saved);
+        notes::forget_restored(dir)?;
+        let joined = join_if_running(config, dir, agent, phase, own.member_id).await?;
+        return joined.ok_or_else(|| StartError::Backup(RestoreError::TokenTaken.to_string()));
+    }
+    note_token(config, dir, size)?;
     tracing::warn!("{}", renumbering_warning(config));
     tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-    notes::save_restored(dir)?;
     found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default())
 }
 
@@ -310,6 +361,16 @@ fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
     )
 }
 
+fn founding_member(
+    config: &Config,
+    members: Vec<FoundMember>,
+    checksum: u64,
+    numbers: Numbers,
+) -> FoundingMember {
+    let token = restored_token(config, checksum, numbers);
+    FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token)
+}
+
 /// Writes the data directory of a founding member, with the keys and users of a backup.
 fn found_cluster(
     config: &Config,
@@ -318,9 +379,7 @@ fn found_cluster(
     (saved, checksum): (State, u64),
     options: RestoreOptions,
 ) -> Result<RecoveredMember, StartError> {
-    let token = restored_token(config, checksum, options.numbers);
-    let FoundingMember { identity, members } =
-        FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
+    let FoundingMember { identity, members } = founding_member(config, members, checksum, options.numbers);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let mut progress = Progress::new("writing the data directory");
     let mut state = with_data(founding, saved);
@@ -344,9 +403,11 @@ fn found_cluster(
     initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }
 
-/// Adds the keys and users of a backup to the state of a new cluster.
+/// Adds the keys, users and settings of a backup to the state of a new cluster.
 pub(super) fn with_data(mut state: State, saved: State) -> State {
     (state.store, state.time, state.auth, state.limits) = (saved.store, saved.time, saved.auth, saved.limits);
+    // The new list or token has the number of voters.
+    state.healing = saved.healing.map(|healing| Healing { size: state.members.len(), ..healing });
     state.command_version = saved.command_version.max(BASELINE_VERSION);
     state.enabled_version = state.command_version;
     state

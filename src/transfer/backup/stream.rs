@@ -4,7 +4,7 @@ use super::MAGIC;
 use crate::member::{Handle, View};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Member, Membership, Record};
-use crate::replica::{State, V3_VERSION, auth_record, membership_record, v3_head};
+use crate::replica::{Healing, State, V3_VERSION, auth_record, membership_record, v3_head};
 use crate::storage::Checksum;
 use crate::store::Store;
 use crate::transfer::tokens::{self, Tokens};
@@ -47,6 +47,7 @@ impl BackupStream {
             auth: (state.auth.revision > 0).then(|| auth_record(&state.auth)),
             command_version: state.command_version,
             limits: state.limits.to_records(),
+            healing: state.healing.map(Healing::to_record),
             ..Head::default()
         };
         Self::with_head(head, state.store)
@@ -118,6 +119,7 @@ pub(crate) fn head_of(view: &View, handle: &Handle) -> Head {
         auth: view.summary.auth.enabled.then(|| auth_record(&view.summary.auth)),
         command_version: view.summary.enabled_version,
         limits: view.summary.limits.to_records(),
+        healing: view.summary.healing.map(Healing::to_record),
         ..Head::default()
     }
 }

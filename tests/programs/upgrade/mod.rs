@@ -12,6 +12,7 @@ mod origins;
 mod places;
 mod restarts;
 mod secret;
+mod sizes;
 mod takeover;
 mod users;
 mod v3;

@@ -10,7 +10,9 @@ use crate::proto::state::StandbyKind;
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::conf_change::{configuration, decode_change, reconfigure};
-use crate::replica::state::healing::{HEALING_VERSION, Healing, PLACES_VERSION, intended_voters};
+use crate::replica::state::healing::{
+    HEALING_VERSION, Healing, PLACES_VERSION, SIZE_VERSION, intended_voters,
+};
 use crate::replica::state::members::{ChangeError, MEMBERS_MAX, MemberInfo};
 use crate::replica::state::version::CommandVersions;
 use crate::replica::state::{State, codec};
@@ -52,14 +54,15 @@ impl State {
             _ => drop(Arc::make_mut(&mut self.members).insert(id, info.clone())),
         }
 
-        // The number of voters that an operator has chosen is the one to keep.
+        // A voter that an operator adds raises the size. One that is removed leaves a place for a standby.
         let changes_size = match change.kind() {
             ChangeKind::Add | ChangeKind::Remove => !info.standby,
             ChangeKind::Promote => was_standby,
             _ => false,
         };
         if changes_size && let Some(healing) = &mut self.healing {
-            healing.size = intended_voters(&self.members);
+            let kept = if self.enabled_version >= SIZE_VERSION { healing.size } else { 0 };
+            healing.size = intended_voters(&self.members).max(kept);
         }
         Ok((id, info))
     }

@@ -14,6 +14,9 @@ pub(super) const PLACES_VERSION: u32 = 7;
 /// The command version in which a full cluster has a place for each machine of its list.
 const LIST_VERSION: u32 = 8;
 
+/// The command version in which no change of the members lowers the size.
+pub(super) const SIZE_VERSION: u32 = 9;
+
 /// The settings of self-healing. They are the same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Healing {
@@ -78,7 +81,9 @@ impl Healing {
         }
     }
 
-    pub(crate) fn to_record(self) -> HealingSettings {
+    /// Returns all settings as they are stored.
+    #[must_use]
+    pub fn to_record(self) -> HealingSettings {
         HealingSettings {
             is_on: Some(self.is_on),
             size: Some(self.size as u32),
@@ -98,6 +103,24 @@ impl Healing {
     #[must_use]
     pub fn guards_updates(&self) -> bool {
         self.is_on && self.size >= 3
+    }
+
+    /// Returns a zone whose loss would end the quorum, although the members are in enough zones to prevent that.
+    #[must_use]
+    pub fn crowded_zone<'a>(&self, members: &'a BTreeMap<u64, MemberInfo>) -> Option<&'a str> {
+        let zones = |wanted: fn(&MemberInfo) -> bool| {
+            members
+                .values()
+                .filter(move |info| wanted(info))
+                .map(|info| &*info.description.zone)
+                .filter(|it| !it.is_empty())
+        };
+        let usable = zones(|info| !info.standby || info.may_get_vote()).collect::<BTreeSet<_>>().len();
+        let failures = self.size.saturating_sub(1) / 2;
+        let could_spread =
+            self.is_on && intended_voters(members) == self.size && usable * failures >= self.size;
+        let of_voters = || zones(|info| !info.standby);
+        of_voters().find(|zone| could_spread && of_voters().filter(|other| other == zone).count() > failures)
     }
 
     /// Checks whether the token is enough for a newcomer.
@@ -177,6 +200,35 @@ mod tests {
         ] {
             let healing = Healing { newcomers, ..Healing::off(3) };
             assert_eq!(healing.check_token_suffices(has_users, is_certified), expected, "{newcomers:?}");
+        }
+    }
+
+    #[test]
+    fn a_zone_is_crowded_only_if_the_votes_could_be_spread() {
+        // Each letter is the zone of a member. The first ones vote.
+        for (size, zones, crowded) in [
+            (3, "abcb", None),
+            (3, "bbca", Some("b")),
+            (3, "bbcc", None),
+            (5, "aabbc", None),
+            (5, "abbbc", Some("b")),
+            (1, "abc", None),
+        ] {
+            let member = |(id, zone): (u64, char)| {
+                let mut info = MemberInfo {
+                    standby: id > size,
+                    standby_kind: StandbyKind::Spare,
+                    ..MemberInfo::default()
+                };
+                info.description.zone = zone.into();
+                (id, info)
+            };
+            let members = (1..).zip(zones.chars()).map(member).collect();
+            assert_eq!(
+                Healing { is_on: true, ..Healing::off(size as usize) }.crowded_zone(&members),
+                crowded,
+                "{zones}"
+            );
         }
     }
 

@@ -372,6 +372,17 @@ impl State {
         self.members.values().map(|info| info.command_version).min().unwrap_or(0).max(1)
     }
 
+    /// Whether no client has ever stored a key, a lease, a user or a limit.
+    pub fn is_unused(&self) -> bool {
+        let has_keys = self.store.index() > 0 || self.store.revision() > 1 || self.store.flat_count() > 0;
+        let has_settings =
+            self.auth.revision > 0 || !self.limits.to_records().is_empty() || self.migration.is_some();
+        !has_keys
+            && !has_settings
+            && self.store.lease_count() == 0
+            && self.renumbering == Renumbering::Nothing
+    }
+
     /// Returns the newest command version that a request may need. Below the baseline, requests wait at the
     /// leader until it has raised the version.
     pub fn usable_version(&self) -> u32 {

@@ -24,7 +24,7 @@ use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 8;
+pub const COMMAND_VERSION: u32 = 9;
 
 /// The lowest command version with which a cluster serves requests.
 pub const BASELINE_VERSION: u32 = 8;

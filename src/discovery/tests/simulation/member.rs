@@ -23,6 +23,7 @@ const LIMITS: HistoryLimits = HistoryLimits { events: 10, bytes: 1 << 16, v3_byt
 type Task = fn(&mut World, usize);
 
 /// The data directory of a member.
+#[derive(Clone)]
 pub(super) struct Data {
     pub(super) id: u64,
     /// The checkpoint, at the base of the log.
@@ -30,7 +31,7 @@ pub(super) struct Data {
     entries: Vec<Entry>,
     hard_state: HardState,
     /// The peer URLs of the last start.
-    peer_urls: Vec<String>,
+    pub(super) peer_urls: Vec<String>,
 }
 
 impl Data {
@@ -213,7 +214,7 @@ impl World {
             let settings = HealingSettings { is_on: Some(true), ..HealingSettings::default() };
             Input::Change { token, change: MemberChange::Configure { id, settings, only_if_unset: true } }
         } else {
-            data.peer_urls = peer_urls;
+            (data.peer_urls, host.background.last_address) = (peer_urls, Some(host.advertised));
             let command = Command::Set {
                 key: key_of(token.0),
                 value: "".into(),
@@ -247,7 +248,8 @@ impl World {
     fn keep_registered(&mut self, at: usize) {
         let replica = &self.hosts[at].member.as_ref().unwrap().replica;
         let state = replica.state();
-        if !replica.status().leads || state.healing.is_none() || !self.service.is_up() {
+        if !replica.status().leads || state.healing.is_none() || !self.service.is_up() || !self.is_online(at)
+        {
             return;
         }
         let urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
@@ -263,8 +265,9 @@ impl World {
     /// A member without a leader looks for the others at the token.
     fn exchange_addresses(&mut self, at: usize) {
         let (peer_urls, has_moved) = (self.hosts[at].peer_urls(), !self.is_listed_rightly(at));
+        let reaches_service = self.service.is_up() && self.is_online(at);
         let member = self.hosts[at].member.as_mut().unwrap();
-        if member.replica.status().leader != 0 || !self.service.is_up() {
+        if member.replica.status().leader != 0 || !reaches_service {
             return;
         }
         let (registry, state) = (self.service.registry(), member.replica.state());

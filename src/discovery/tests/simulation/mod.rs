@@ -5,16 +5,19 @@
 //!
 //! For a while, machines stop, move, swap addresses, share a name, advertise a wrong address and are replaced. The
 //! service is slow, restarts and loses answers, and the network loses messages. At most one cluster may ever acknowledge
-//! a write. Then the operator corrects the settings, and each machine must acknowledge one.
+//! a write. Then the operator corrects the settings, and each machine must acknowledge one. Half of the runs also have one
+//! kind of `accidents`.
 //!
 //!     SIM_FROM=1000 SIM_SEEDS=5000 cargo test --lib machines_with_a_token -- --nocapture
 //!     SIM_FROM=7 SIM_SEEDS=1 SIM_TRACE=1 cargo test --lib machines_with_a_token -- --nocapture
 
+mod accidents;
 mod member;
 mod process;
 mod service;
 mod transport;
 
+use accidents::{Accident, Background};
 use member::{Data, Member};
 use process::Process;
 use rand::{RngExt as _, SeedableRng as _};
@@ -47,6 +50,7 @@ struct Host {
     stopped_at: u64,
     /// When it last acknowledged a write.
     acknowledged_at: u64,
+    background: Background,
 }
 
 impl Host {
@@ -62,6 +66,7 @@ impl Host {
             member,
             stopped_at: 0,
             acknowledged_at: 0,
+            background: Background::default(),
         }
     }
 
@@ -78,11 +83,22 @@ fn url_of(address: u64) -> String {
     format!("http://host{address}:7001")
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rules {
+    /// The machines register as etcd does.
+    OfEtcd,
+    /// They keep their first address, their key and their data, whatever has happened.
+    Unchecked,
+    Present,
+}
+
 struct World {
     rng: ChaCha8Rng,
     now: u64,
-    /// Whether the machines register as etcd does.
-    is_old: bool,
+    rules: Rules,
+    accident: Option<Accident>,
+    /// The ID of a lone member that has taken the token.
+    claimant: Option<u64>,
     is_traced: bool,
     is_calm: bool,
     hosts: Vec<Host>,
@@ -101,15 +117,18 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, is_old: bool) -> Self {
+    fn new(seed: u64, rules: Rules, accident: Option<Accident>) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let size = [1, 2, 3, 3, 3, 5][rng.random_range(0..6)];
+        let size = if accident == Some(Accident::Clone) { 1 } else { size };
         let count = size + rng.random_range(0..3);
         // The slowest service answers just before the timeout of a request.
         let round_trip_ms = [0, 0, 50, 150, 150, 150, 1_000, 4_500][rng.random_range(0..8)];
         Self {
             now: 0,
-            is_old,
+            rules,
+            accident,
+            claimant: None,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
             is_calm: false,
             hosts: (1..=count).map(|number| Host::new(number, number, 1_000 + number)).collect(),
@@ -144,7 +163,7 @@ impl World {
     fn stop(&mut self, at: usize) {
         self.trace(at, "stops");
         let host = &mut self.hosts[at];
-        (host.member, host.stopped_at) = (None, self.now);
+        (host.member, host.background.choice, host.stopped_at) = (None, None, self.now);
         self.service.late.extend(host.process.take().and_then(|process| process.write_under_way()));
     }
 
@@ -154,6 +173,7 @@ impl World {
         self.deliver();
         let first = self.rng.random_range(0..self.hosts.len());
         for at in (first..self.hosts.len()).chain(0..first) {
+            self.watch_address(at);
             self.run_process(at);
             self.run_member(at);
         }
@@ -225,6 +245,9 @@ impl World {
             if self.rng.random_range(0..fault_every) == 0 {
                 self.inject_fault();
             }
+            if self.accident.is_some() && self.rng.random_range(0..fault_every) == 0 {
+                self.inject_accident(at);
+            }
             if interrupts && (1..self.service.size).contains(&self.service.registry().registrations.len()) {
                 interrupts = false;
                 self.interrupt_registration();
@@ -238,7 +261,8 @@ impl World {
         for at in 0..self.hosts.len() {
             let Host { name, address, advertised, .. } = self.hosts[at];
             let shares_name = self.hosts[..at].iter().any(|other| other.name == name);
-            if shares_name || advertised != address {
+            // Nobody looks after an automatic address.
+            if shares_name || (advertised != address && !self.chooses_addresses()) {
                 self.stop(at);
                 self.move_to(at, address);
             }
@@ -250,6 +274,7 @@ impl World {
     }
 
     fn run(&mut self) -> Result<Outcome, &'static str> {
+        self.prepare_disks();
         self.run_faults()?;
         self.correct_settings();
         let began = self.now.max(self.service.down_until);
@@ -274,14 +299,12 @@ impl World {
     /// Looks at the voters of the member that has applied the most. If none has a state, it looks at a complete token.
     fn has_lost_majority(&self) -> bool {
         let states = self.hosts.iter().filter_map(|host| Some(host.member.as_ref()?.replica.state()));
-        let groups = match states
-            .filter(|state| state.applied.index > 0)
-            .max_by_key(|state| state.applied.index)
-        {
-            Some(state) => vec![state.membership.voters.clone(), state.membership.voters_outgoing.clone()],
-            None => {
-                self.service.owner().map(|owner| owner.founders.into_keys().collect()).into_iter().collect()
-            }
+        let newest = states.filter(|state| state.applied.index > 0).max_by_key(|state| state.applied.index);
+        let groups = if let Some(state) = newest {
+            vec![state.membership.voters.clone(), state.membership.voters_outgoing.clone()]
+        } else {
+            let founders = self.service.owner().map_or_default(|owner| owner.founders);
+            vec![founders.into_keys().chain(self.claimant).collect()]
         };
         let is_lost = |id: &&u64| self.losses.contains_key(self.owners.get(id).unwrap_or(id));
         groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
@@ -302,7 +325,7 @@ fn machines_with_a_token_form_one_cluster() {
     let (first, count): (u64, u64) = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(100));
     let (mut outcomes, mut seen, mut failures) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for seed in first..first + count {
-        let mut world = World::new(seed, false);
+        let mut world = World::new(seed, Rules::Present, Accident::ALL.get(seed as usize % 12).copied());
         match world.run() {
             Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
             Err(problem) => failures.push((seed, problem)),
@@ -315,15 +338,15 @@ fn machines_with_a_token_form_one_cluster() {
     assert_eq!(failures, []);
     if count >= 100 {
         assert!(outcomes[&Outcome::Formed] * 10 > count * 6, "too many seeds lose a majority");
-        assert_eq!(seen.len(), 5, "a rare event has not occurred");
+        assert_eq!(seen.len(), 10, "a rare event has not occurred");
     }
 }
 
 #[test]
-fn the_rules_of_0_8_0_fail_both_checks() {
+fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
     for seed in 0..100 {
-        if let Err(problem) = World::new(seed, true).run()
+        if let Err(problem) = World::new(seed, Rules::OfEtcd, None).run()
             && missing.remove(problem)
             && missing.is_empty()
         {
@@ -331,4 +354,18 @@ fn the_rules_of_0_8_0_fail_both_checks() {
         }
     }
     panic!("no seed shows {missing:?}");
+}
+
+/// These are the rules of 0.9.0. Each failing seed must pass with the present ones.
+#[test]
+fn each_accident_needs_its_check() {
+    for accident in Accident::ALL {
+        let run = |seed, rules| World::new(seed, rules, Some(accident)).run();
+        let seed = (0..100).find(|seed| run(*seed, Rules::Unchecked).is_err());
+        assert_eq!(
+            seed.map(|seed| run(seed, Rules::Present).err()),
+            Some(None),
+            "{accident:?} with {seed:?}"
+        );
+    }
 }

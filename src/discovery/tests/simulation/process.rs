@@ -3,7 +3,7 @@
 
 use super::member::Data;
 use super::service::Write;
-use super::{STEP_MS, World};
+use super::{Rules, STEP_MS, World};
 use crate::discovery::DiscoveryError;
 use crate::discovery::founder::{Founder, Step};
 use crate::discovery::registry::{FoundMember, Registry, registration_value};
@@ -75,10 +75,11 @@ impl World {
     }
 
     pub(super) fn start(&mut self, at: usize) {
-        if self.hosts[at].process.is_some() {
+        if self.hosts[at].process.is_some() || !self.prepare_start(at) {
             return;
         }
-        let (request, stored_id) = (self.request(at), (!self.is_old).then_some(self.hosts[at].key));
+        let (request, stored_id) =
+            (self.request(at), (self.rules != Rules::OfEtcd).then_some(self.hosts[at].key));
         let (name, value) = (request.name.clone(), registration_value(&request.name, &request.peer_urls));
         let derived_id = ids::member_id(&request.peer_urls, "token");
         let founder = Founder { name, value, derived_id, stored_id, has_entered: false };
@@ -154,6 +155,9 @@ impl World {
     }
 
     pub(super) fn run_process(&mut self, at: usize) {
+        if !self.is_online(at) {
+            return;
+        }
         let (now, is_up) = (self.now, self.service.is_up());
         let Some(process) = self.hosts[at].process.as_mut().filter(|process| process.due <= now) else {
             return;
@@ -222,6 +226,13 @@ impl World {
         if self.losses.iter().any(has_waited) {
             self.seen.insert("a waiting machine is lost");
         }
+    }
+
+    /// The peer URLs that the process knows of other members.
+    pub(super) fn known_urls(&self, at: usize) -> Vec<String> {
+        let of_machine =
+            self.hosts[at].process.as_ref().map_or_default(|process| process.machine.known_urls());
+        [of_machine, self.own_state(at).map_or_default(|own| own.peer_urls)].concat()
     }
 
     fn own_state(&self, at: usize) -> Option<OwnState> {

@@ -38,7 +38,16 @@ pub(super) struct Connections {
 
 impl World {
     pub(super) fn host_at(&self, url: &str) -> Option<usize> {
-        self.hosts.iter().position(|host| url_of(host.address) == url)
+        self.hosts.iter().position(|host| url_of(host.address) == url).filter(|at| self.is_online(*at))
+    }
+
+    /// Ends the connections of a member in both directions.
+    pub(super) fn cut_connections(&mut self, at: usize) {
+        let run = self.fresh();
+        if let Some(member) = &mut self.hosts[at].member {
+            member.run = run;
+            member.connections.open.values_mut().for_each(|peer| peer.1 = 0);
+        }
     }
 
     pub(super) fn loses_message(&mut self) -> bool {
@@ -60,7 +69,7 @@ impl World {
 
     /// The host at which the member `at` finds the member `id` at one of these URLs.
     fn find(&self, at: usize, id: u64, urls: &[String]) -> Option<usize> {
-        let replica = &self.hosts[at].member.as_ref()?.replica;
+        let replica = &self.hosts[at].member.as_ref().filter(|_| self.is_online(at))?.replica;
         let known = replica.roster().get(id)?.incarnation;
         urls.iter().find_map(|url| {
             let other = self.host_at(url)?;

@@ -1,9 +1,10 @@
 //! Collects the settings of the command line and the environment, and computes the defaults that
 //! depend on other settings.
 
-use super::own_address::{self, OwnAddress};
+use super::own_address;
 use crate::discovery;
 use crate::member::driver::short_history::Retention;
+use crate::server::config::peer_address::AddressSource;
 use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
 use crate::text::user_input;
 use std::collections::BTreeSet;
@@ -142,12 +143,12 @@ impl Draft {
 
         let found = own_address::find(&self.config, self.name.as_deref(), &default);
         self.name = Some(self.config.name.clone());
-        self.config.peer_address_source = Some(found.map(|OwnAddress { url, source, name }| {
-            let is_protected = self.config.cluster_secret.is_some()
-                || self.config.secret_file.is_some()
-                || self.config.peer_tls.trusted_ca.is_some();
-            self.warnings.extend(own_address::warning(&url, is_protected));
-            (self.peer.addr, self.name) = (Some(url), name.or(self.name.take()));
+        self.config.peer_address_source = Some(found.map(|(url, source)| {
+            self.warnings.extend(own_address::warning(&url));
+            self.peer.addr = Some(url);
+            if let AddressSource::Entry(name) = &source {
+                self.name = Some(name.clone());
+            }
             source
         }));
     }

@@ -62,8 +62,8 @@ pub fn parse_as_etcd3(
     .map_err(UsageError)
 }
 
-const EMPTY_TOKEN: &str = "-discovery is empty, so a member without data forms a cluster of its own. If it should join other \
-    machines, stop it, empty its data directory, and give it their token";
+const EMPTY_TOKEN: &str =
+    "-discovery is empty: set it to a discovery URL, or remove it for a member that runs alone";
 
 /// Programs use these names of etcd 0.4 for the addresses of their etcd, and etcd 3 ignores them.
 fn drop_variables_of_clients(settings: &mut Vec<Setting>, warnings: &mut Vec<String>) {
@@ -166,7 +166,7 @@ impl Inputs<'_> {
         let config;
         (config, *warnings) = draft.resolve();
         if !config.has_other_bootstrap() && !config.discovery_v3.is_set() && self.has_empty_token(&settings) {
-            warnings.push(EMPTY_TOKEN.to_owned());
+            return Err(EMPTY_TOKEN.to_owned());
         }
         config.validate().map_err(|error| error.to_string())?;
         warnings.extend(config.warnings());

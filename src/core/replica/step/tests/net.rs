@@ -33,7 +33,7 @@ pub(super) struct Net {
     pub(super) slow: BTreeSet<u64>,
     queued: Vec<(u64, LogWrite)>,
     /// The newest command version of each member's program; the baseline by default.
-    newest: BTreeMap<u64, u32>,
+    pub(super) newest: BTreeMap<u64, u32>,
     /// Members that rejected an entry.
     pub(super) unreadable: BTreeSet<u64>,
     /// Members that have a new data directory.

@@ -53,3 +53,35 @@ fn a_new_leader_gives_a_place_away_only_if_it_misses_the_standby_itself() {
         assert_eq!(places, [has_returned, !has_returned]);
     }
 }
+
+#[test]
+fn a_standby_gets_the_vote_of_a_removed_member_since_version_9() {
+    for (version, voters) in [(8, 2), (9, 3)] {
+        let mut net = Net::with_programs(&[version; 3]);
+        net.run(40);
+        for id in 1..=3 {
+            net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+            net.run(2);
+        }
+        let leader = net.leader();
+        let settings = HealingSettings { is_on: Some(true), ..HealingSettings::default() };
+        net.change(leader, MemberChange::Configure { id: leader, settings, only_if_unset: false }).unwrap();
+        net.change(leader, join(STANDBY)).unwrap();
+        net.newest.insert(STANDBY, version);
+        net.join(STANDBY);
+        net.run(20);
+        let description = Description { presence: Presence::Running.into(), ..Description::default() };
+        net.change(STANDBY, MemberChange::Describe { id: STANDBY, description }).unwrap();
+
+        let dead = leader % 3 + 1;
+        net.members.remove(&dead);
+        net.change(leader, MemberChange::Remove { id: dead }).unwrap();
+        net.run(100);
+        let state = net.members[&leader].state();
+        assert_eq!(
+            (state.healing.unwrap().size, state.membership.voters.len()),
+            (voters, voters),
+            "version {version}"
+        );
+    }
+}

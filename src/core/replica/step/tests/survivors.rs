@@ -133,7 +133,11 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
     disowning.membership.as_mut().unwrap().removed.push(1);
     let suspended = Report { participates: false, is_stranded: false, ..stranded(4, 11).1 };
     let abstaining = Report { abstains: true, ..stranded(2, 10).1 };
+    let in_term = |id, index, last_term| (id, Report { last_term, ..stranded(id, index).1 });
     for (id, index, reports, expected) in [
+        // A later term counts more than a longer log.
+        (1, 10, vec![in_term(4, 5, 3)], Err(Obstacle::NewerLog("m4".into()))),
+        (1, 10, vec![in_term(4, 20, 1)], Ok(2)),
         (1, 10, vec![(4, suspended)], Ok(2)),
         (1, 10, vec![(2, abstaining)], Ok(2)),
         (1, 10, vec![], Ok(3)),
@@ -162,6 +166,38 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
     );
     follower.flush(NOW).unwrap();
     assert_eq!(follower.assess_recovery(&[]), Err(Obstacle::HasLeader));
+}
+
+/// Its standby may have been recovered meanwhile. This holds after each restart of that standby too.
+#[test]
+fn the_only_voter_of_two_members_asks_its_standby_before_it_leads() {
+    let two_members = || {
+        let mut state = state_at(10);
+        std::sync::Arc::make_mut(&mut state.members).retain(|id, _| [1, 4].contains(id));
+        state.membership = ConfState::from((vec![1], vec![4]));
+        state
+    };
+    let tries_to_lead = |voter: &mut Replica| {
+        for _ in 0..30 {
+            voter.step(NOW, Input::Tick);
+            for write in voter.flush(NOW).unwrap().writes {
+                voter.step(NOW, Input::Persisted { number: write.number });
+            }
+        }
+        voter.status().leads
+    };
+    let mut restarted = member_with(4, survivor(4, true).state().clone());
+    restarted.restore_recoveries(survivor(4, true).recoveries().clone());
+    for (standby, leads) in [
+        (member_with(4, two_members()).report(), true),
+        (survivor(4, true).report(), false),
+        (restarted.report(), false),
+    ] {
+        let mut voter = member_with(1, two_members());
+        assert!(!tries_to_lead(&mut voter), "it has not asked yet");
+        survey(&mut voter, vec![(4, standby)], true);
+        assert_eq!(tries_to_lead(&mut voter), leads);
+    }
 }
 
 #[test]

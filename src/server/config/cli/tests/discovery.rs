@@ -51,16 +51,15 @@ fn the_report_does_not_show_the_token() {
 }
 
 #[test]
-fn an_empty_token_gets_a_warning_unless_it_is_in_a_file() {
-    let warns = |args, env: Pairs<'_>| match run_with_files(args, env, &[("f", "discovery:\n")]) {
-        Ok(Invocation::Serve(_, warnings)) => {
-            warnings.iter().any(|warning| warning.contains("-discovery is empty"))
-        }
+fn an_empty_token_is_an_error_unless_it_is_in_a_file() {
+    let fails = |args, env: Pairs<'_>| match run_with_files(args, env, &[("f", "discovery:\n")]) {
+        Ok(Invocation::Serve(..)) => false,
+        Err(error) if error.to_string().starts_with("-discovery is empty") => true,
         other => panic!("{args}: {other:?}"),
     };
-    assert!(warns("-discovery=", &[]) && warns("", &[("ETCD_DISCOVERY", "")]));
-    assert!(!warns("-config-file f", &[]) && !warns("", &[]));
-    assert!(!warns("-discovery= -initial-cluster default=http://127.0.0.1:7001", &[]));
+    assert!(fails("-discovery=", &[]) && fails("", &[("ETCD_DISCOVERY", "")]));
+    assert!(!fails("-config-file f", &[]) && !fails("", &[]));
+    assert!(!fails("-discovery= -initial-cluster default=http://127.0.0.1:7001", &[]));
 }
 
 #[test]

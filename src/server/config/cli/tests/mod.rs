@@ -144,7 +144,7 @@ fn flags_override_the_environment_and_empty_values_are_ignored() {
     let env: Pairs<'_> = &[
         ("ETCD_NAME", "from-env"),
         ("ETCD_SNAPSHOTCOUNT", " 77 "),
-        ("ETCD_DISCOVERY", ""),
+        ("ETCD_DISCOVERY_SRV", ""),
         ("ETCD_ELECTION_TIMEOUT", "ignored, because the flag is set"),
         ("ETCD_DEBUG", "true"),
         ("ETCD_UNSUPPORTED_ARCH", "arm64"),
@@ -157,10 +157,9 @@ fn flags_override_the_environment_and_empty_values_are_ignored() {
     assert_eq!(parse_config("-log-level fatal", &[]).0.log_level, "error");
     assert_eq!(parse_config("-log-level warn,quorate=debug", &[]).0.log_level, "warn,quorate=debug");
     assert_eq!(config.data_dir(), PathBuf::from("from-env.etcd"));
-    assert_eq!(config.discovery, None);
-    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert_eq!(config.discovery_srv, None);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert_eq!(warnings[0], "unrecognized environment variable ETCD_PORT_2379_TCP: correct or unset it");
-    assert!(warnings[1].starts_with("-discovery is empty"), "{warnings:?}");
     let both: Pairs<'_> = &[("ETCD_SNAPSHOT_COUNT", "1"), ("ETCD_SNAPSHOTCOUNT", "2")];
     assert_eq!(parse_config("", both).0.snapshot_count, 1);
 }
