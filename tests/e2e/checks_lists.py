@@ -3,7 +3,7 @@
 from checking import check, expect, expect_equal
 from checks_secret import AWAITS_LIST, FILE, KEY, ListFleet, expect_no_cluster, wait_with_restarts
 from cluster import free_port
-from fleet import NEVER, Fleet, new_token, secret_file, wait_for, wait_for_log, wipe
+from fleet import NEVER, Fleet, secret_file, wait_for, wait_for_log, wipe
 from operating import PATIENCE, endpoints, quorate
 
 EXISTING = ["-initial-cluster-state", "existing"]
