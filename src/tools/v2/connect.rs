@@ -202,6 +202,11 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
             // etcd 0.4 does not have `/v2/members`, but serves keys.
             Ok(()) | Err(_) => {}
         }
+        // A member that serves only its own machine lists itself as the way to all others. If it is cut off, the
+        // command needs the other endpoints of the user.
+        if client.endpoint_names().len() == 1 && kept.len() > 1 {
+            _ = client.sync_and_keep(&kept).await;
+        }
         // The members may have announced other names.
         await_lookup(globals, &client).await;
         if debug {
