@@ -141,9 +141,7 @@ def unix_socket_with_tls(ctx):
             succeed(ctx, *put, "--cert", cert, "--key", key, "--command-timeout=20s", "--dial-timeout=20s")
             expect(ctx.run(*put, "--command-timeout=500ms").returncode != 0, f"{tool} needs no certificate")
         member.kill()
-    member = start(f"http://{{client}},{secure}")
-    wait_for_line(member, READY)
-    expect(f"{secure} has no effect" in member.output(), "no warning about a socket that lacks a certificate")
+    ctx.expect_refusal(start(f"http://{{client}},{secure}"), "needs -cert-file")
 
 
 @check("features-unix-socket-between-members")
@@ -215,8 +213,7 @@ def jwt_claims(ctx):
     eventually(lambda: not may_read(member, token), 10, "a token that is in use ends after its ttl")
     member.stop()
     (ctx.dir / "key").unlink()
-    wait_for_line(member.start(), READY)
-    expect("-auth-token jwt is ignored" in member.output() and may_read(member, login(member)), "a member without its key")
+    ctx.expect_refusal(member.start(), "cannot use -auth-token jwt")
 
 
 @check("features-jwt-keys")
