@@ -278,18 +278,27 @@ impl Requests {
         self.pending.postpone_deadlines(now + config.request_timeout, is_full);
     }
 
-    /// Fails the requests that have timed out, and asks the leader about late writes. Returns the late
-    /// keep-alives, which the leader can answer itself.
-    pub(crate) fn tick_timeouts(
+    /// Fails the requests that have timed out. Returns the numbers of the writes that a leader should drop.
+    pub(crate) fn fail_overdue(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        now: Duration,
+    ) -> BTreeSet<u64> {
+        let reason = |may_have_arrived| if may_have_arrived { Failure::Timeout } else { Failure::NoLeader };
+        let useless = self.pending.tick(now, |token, was_sent| effects.fail(token, reason(was_sent)));
+        self.reads.tick(now, |token| effects.fail(token, reason(node.status().leader != 0)));
+        useless
+    }
+
+    /// Asks the leader about late writes. Returns the late keep-alives, which the leader can answer itself.
+    pub(crate) fn ask_about_late_writes(
         &mut self,
         node: &RaftNode,
         peers: &Peers,
         effects: &mut Effects,
         now: Duration,
     ) -> Option<Batch> {
-        let reason = |may_have_arrived| if may_have_arrived { Failure::Timeout } else { Failure::NoLeader };
-        self.pending.tick(now, |token, was_sent| effects.fail(token, reason(was_sent)));
-        self.reads.tick(now, |token| effects.fail(token, reason(node.status().leader != 0)));
         let patience = self.tick_load(node, peers, now);
         inquiry::ask_about_late_writes(&mut self.pending, node, effects, now, patience)
     }

@@ -12,7 +12,7 @@ use crate::replica::effects::Token;
 use crate::replica::requests::batcher::{Batcher, until_next_batch};
 use crate::replica::requests::window::Window;
 use crate::replica::state::sessions::WINDOW;
-use crate::replica::ttl::renewals::{is_renewal_write, is_urgent, renewed_lease};
+use crate::replica::ttl::renewals::{is_renewal_write, is_urgent, moves_deadline, renewed_lease};
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -383,13 +383,17 @@ impl Pending {
     }
 
     /// Fails writes that timed out. `failed` also receives whether the write was sent, and may
-    /// still be applied.
-    pub(crate) fn tick(&mut self, now: Duration, mut failed: impl FnMut(Token, bool)) {
+    /// still be applied. Returns the numbers of those that are now useless: a renewal still protects its key.
+    pub(crate) fn tick(&mut self, now: Duration, mut failed: impl FnMut(Token, bool)) -> BTreeSet<u64> {
         let overdue = self.writes.iter().filter(|(_, write)| write.deadline <= now);
-        let overdue: Vec<u64> = overdue.map(|(number, _)| *number).collect();
-        for write in overdue.into_iter().filter_map(|number| self.take(number)) {
-            failed(write.token, write.copies > 0);
-        }
+        let mut numbers: BTreeSet<u64> = overdue.map(|(number, _)| *number).collect();
+        numbers.retain(|number| {
+            self.take(*number).is_some_and(|write| {
+                failed(write.token, write.copies > 0);
+                !moves_deadline(&write.body)
+            })
+        });
+        numbers
     }
 }
 

@@ -39,7 +39,13 @@ impl Replica {
         );
 
         // Requests that take too long.
-        if let Some(late) = self.requests.tick_timeouts(&self.node, &self.peers, &mut self.effects, now) {
+        let useless = self.requests.fail_overdue(&self.node, &mut self.effects, now);
+        if let Some(leader) = self.leader.as_mut().filter(|_| !useless.is_empty()) {
+            leader.abandon(self.requests.session(), &useless);
+        }
+        if let Some(late) =
+            self.requests.ask_about_late_writes(&self.node, &self.peers, &mut self.effects, now)
+        {
             self.signal(now, self.node.status().leader, Kind::SlowRenewals(late));
         }
         self.health.tick(&self.node, &self.peers, now, self.requests.oldest_read(&self.node));

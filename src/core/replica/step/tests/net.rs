@@ -31,7 +31,7 @@ pub(super) struct Net {
     pub(super) committed: BTreeMap<u64, u64>,
     /// Members whose disk finishes at the next tick.
     pub(super) slow: BTreeSet<u64>,
-    queued: Vec<(u64, LogWrite)>,
+    pub(super) queued: Vec<(u64, LogWrite)>,
     /// The newest command version of each member's program; the baseline by default.
     pub(super) newest: BTreeMap<u64, u32>,
     /// Members that rejected an entry.

@@ -130,6 +130,26 @@ fn an_abandoned_write_is_neither_proposed_nor_sent_to_the_next_leader() {
 }
 
 #[test]
+fn a_write_that_has_timed_out_leaves_the_queue_unless_it_is_a_renewal() {
+    let mut net = Net::founded(1..=1);
+    net.slow.insert(1);
+    let mut hanging = Vec::new();
+    for (token, key, ttl) in [(1, "/first", None), (2, "/queued", None), (3, "/renewal", Some(600_000))] {
+        net.step(1, Input::Write { token: Token(token), command: set(key, 5_000, ttl) });
+    }
+    while net.replies.iter().filter(|(_, reply)| matches!(reply, Reply::Failed { .. })).count() < 3 {
+        hanging.append(&mut net.queued);
+        net.run(1);
+        assert!(net.now < Duration::from_secs(60), "{:?}", net.replies);
+    }
+    hanging.append(&mut net.queued);
+    net.queued = hanging;
+    net.slow.clear();
+    net.run(10);
+    assert_eq!(["/first", "/queued", "/renewal"].map(|key| has_key(&net, 1, key)), [true, false, true]);
+}
+
+#[test]
 fn the_commit_index_is_written_once_when_a_member_is_idle_or_stops() {
     let mut net = Net::founded(1..=3);
     let (leader, [stopping, idle]) = (net.leader(), followers(&net));
