@@ -214,7 +214,7 @@ impl Link {
         }
         if response.status() != StatusCode::OK {
             let text = format!("{} responds with status {}", origin(&self.endpoint), response.status());
-            return Err(Failure::Sent(Status::unknown(text)));
+            return Err(Failure::Sent(Status::new(code_of(response.status()), text)));
         }
         let endpoint = self.endpoint.clone();
         let has_data = Arc::new(AtomicBool::new(false));
@@ -236,6 +236,18 @@ impl Link {
             let is_served = call.kind == Kind::Write && has_data.load(Ordering::Relaxed);
             Failure::Sent(if is_served { Status::unknown(status.message()) } else { status })
         })
+    }
+}
+
+/// The meaning of a response that comes from a proxy, by gRPC's "HTTP to gRPC Status Code Mapping".
+fn code_of(status: StatusCode) -> Code {
+    match status.as_u16() {
+        400 => Code::Internal,
+        401 => Code::Unauthenticated,
+        403 => Code::PermissionDenied,
+        404 => Code::Unimplemented,
+        429 | 502..=504 => Code::Unavailable,
+        _ => Code::Unknown,
     }
 }
 
