@@ -16,6 +16,7 @@ use crate::member::{Consistency, V3Error, View};
 use crate::proto::v3::etcdserverpb::ResponseHeader;
 use crate::store::Node;
 use crate::store::v3::{Applied, Cancellation, Command, Error, Op, Txn, Write};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How often a write is proposed if the users and roles change each time.
@@ -127,6 +128,23 @@ impl Call {
         }
     }
 
+    /// Fails if one of the leases belongs to another user.
+    async fn refuse_foreign(&self, leases: &BTreeSet<i64>, permit: &Permit) -> Result<()> {
+        // A local read is enough for the usual case, but this member may not have the lease or its first key yet.
+        for consistency in [Consistency::Local, Consistency::Linearizable] {
+            let view = self.app.member.read_v3(consistency).await?;
+            let is_known =
+                |lease: &i64| consistency != Consistency::Local || view.store.lease(*lease).is_some();
+            if leases
+                .iter()
+                .all(|lease| is_known(lease) && !lease_rights::is_foreign(&view.store, *lease, permit))
+            {
+                return Ok(());
+            }
+        }
+        Err(error::of_store(Error::PermissionDenied))
+    }
+
     /// Replicates a command, if the rights at its place in the log allow it.
     pub(super) async fn write(&self, command: Command, is_allowed: IsAllowed<'_>) -> Result<Applied> {
         if let (Command::Txn(txn), Some(_)) = (&command, self.app.member.summary_with_rates()) {
@@ -135,6 +153,9 @@ impl Call {
         let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
+            if !leases.is_empty() && !permit.is_root() && !matches!(command, Command::KeepAlive(_)) {
+                Box::pin(self.refuse_foreign(&leases, &permit)).await?;
+            }
             let _turn = super::admission::turn(&self.app, &self.connection, &command).await?;
             let has_many = !leases.is_empty() && permit.write_ranges_max() > lease_rights::SHORT_COUNT;
             let mut rights = if leases.is_empty() || has_many { None } else { permit.write_ranges() };

@@ -41,6 +41,12 @@ fn leases_of_puts(txn: &Txn) -> BTreeSet<i64> {
     found
 }
 
+/// Whether a lease belongs to another user. Once it has keys, the rights to these decide instead.
+pub(super) fn is_foreign(store: &Store, lease: i64, permit: &Permit) -> bool {
+    store.lease_owner(lease).is_some_and(|owner| Some(owner) != permit.user())
+        && store.lease_keys(lease).next().is_none()
+}
+
 pub(super) fn is_short(rights: &[auth::KeyRange]) -> bool {
     let bytes =
         |keys: &auth::KeyRange| RIGHT_BYTES + keys.start.len() + keys.end.as_ref().map_or(0, Vec::len);

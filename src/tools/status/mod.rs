@@ -9,7 +9,7 @@ use crate::net::bootstrap;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select, select_ok};
 use report::{Answer, Listed, Report, Silence};
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -44,6 +44,10 @@ impl Tool for Args {
                 }
                 Err(silence) => silences.push(silence),
             }
+        }
+
+        if let Some(refusal) = silences.iter().find(|silence| silence.needs_login && answers.is_empty()) {
+            return Err(format!("log in with --user NAME and the right password: {}", refusal.reason).into());
         }
 
         let newest = answers.iter().max_by_key(|answer| (answer.term, answer.applied));
@@ -116,7 +120,10 @@ impl Asker {
             let response = member.send(Method::GET, &query, Bytes::new(), self.timeout).await?;
             Ok((bootstrap::shown_in(response.headers()), member.body(response).await?))
         };
-        let (history_id, body) = asked.await.map_err(|error: Unserved| Silence::new(error.to_string()))?;
+        let (history_id, body) = asked.await.map_err(|error: Unserved| Silence {
+            needs_login: error.status == Some(StatusCode::UNAUTHORIZED),
+            ..Silence::new(error.to_string())
+        })?;
         let status =
             serde_json::from_slice(&body).map_err(|error| Silence::new(format!("{url}: {error}")))?;
         Ok(Answer { status, history_id, detour: None })

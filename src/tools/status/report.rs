@@ -45,11 +45,13 @@ pub(super) struct Silence {
     pub(super) member: String,
     /// Begins with the URL.
     pub(super) reason: String,
+    /// The member runs, but has refused the user or the lack of one.
+    pub(super) needs_login: bool,
 }
 
 impl Silence {
     pub(super) fn new(reason: String) -> Self {
-        Self { member: String::new(), reason }
+        Self { member: String::new(), reason, needs_login: false }
     }
 }
 

@@ -14,10 +14,10 @@
 //!
 //! A network can only try a few wrong passwords in a period (see `tries`). So passwords cannot be
 //! guessed, and the others can still log in.
-//! There is no limit per user, because it would let anybody lock a user out. Equal wrong passwords
-//! count once in a period, so a client with an old password does not affect others at its address.
+//! No limit holds for a user on all networks, because it would let anybody lock that user out. A wrong password is
+//! remembered too, and counts only once. So a client with an old password does not affect others at its address.
 
-use super::tries::{Mac, Tries};
+use super::tries::{Mac, Source, Tries};
 use crate::auth::Auth;
 use crate::member::shares::{Budget, ClientId, Limits, Share};
 use crate::system::supervisor::Supervisor;
@@ -53,6 +53,8 @@ pub(crate) struct Passwords {
 struct Shared {
     /// Passwords that were correct.
     known: Mutex<Known>,
+    /// Passwords that were wrong.
+    wrong: Mutex<Known>,
     tries: Mutex<Tries>,
 }
 
@@ -100,7 +102,7 @@ struct Verification {
     password: String,
     /// `None` for an unknown user.
     hash: Option<String>,
-    client: IpAddr,
+    source: Source,
     reply: oneshot::Sender<bool>,
 }
 
@@ -161,35 +163,36 @@ impl Passwords {
         }
         // During each wait, another request may have tried the same password, or used up the tries.
         let mac = self.mac(login);
-        if let Break(answer) = self.answer_without_hash(&mac, client) {
+        let source = Source::new(client, self.mac(Login { password: "", hash: None, ..login }));
+        if let Break(answer) = self.answer_without_hash(&mac, source) {
             return answer;
         }
         let network = self.wait_in_network(client).await;
-        if let Break(answer) = self.answer_without_hash(&mac, client) {
+        if let Break(answer) = self.answer_without_hash(&mac, source) {
             return answer;
         }
         let thread = Arc::clone(&self.thread).lock_owned().await;
-        if let Break(answer) = self.answer_without_hash(&mac, client) {
+        if let Break(answer) = self.answer_without_hash(&mac, source) {
             return answer;
         }
 
         let (reply, answer) = oneshot::channel();
         let (password, hash) = (login.password.to_owned(), login.hash.map(str::to_owned));
-        self.submit(Job::Verify(Verification { mac, password, hash, client, reply }), (network, thread))?;
+        self.submit(Job::Verify(Verification { mac, password, hash, source, reply }), (network, thread))?;
         answer.await.ok()
     }
 
     /// Breaks with the result of [`Self::verify`], if earlier tries decide it.
-    fn answer_without_hash(&self, mac: &Mac, client: IpAddr) -> ControlFlow<Option<bool>> {
+    fn answer_without_hash(&self, mac: &Mac, source: Source) -> ControlFlow<Option<bool>> {
         if lock(&self.shared.known).contains(mac) {
             return Break(Some(true));
         }
-        let mut tries = lock(&self.shared.tries);
-        tries.update(Instant::now());
-        if tries.was_wrong(mac) {
+        if lock(&self.shared.wrong).contains(mac) {
             return Break(Some(false));
         }
-        if tries.are_used_up(client) { Break(None) } else { Continue(()) }
+        let mut tries = lock(&self.shared.tries);
+        tries.update(Instant::now());
+        if tries.are_used_up(source) { Break(None) } else { Continue(()) }
     }
 
     async fn wait_in_network(&self, client: IpAddr) -> Share {
@@ -235,14 +238,15 @@ fn run(jobs: &Receiver<(Job, Turn)>, shared: &Shared) {
                     let _ = reply.send(hash);
                 }
             }
-            Job::Verify(Verification { mac, password, hash, client, reply }) => {
+            Job::Verify(Verification { mac, password, hash, source, reply }) => {
                 let is_known_user = hash.is_some();
                 let hash = hash.or_else(|| unknown.clone()).unwrap_or_default();
                 let is_correct = is_correct(&password, &hash) && is_known_user;
                 if is_correct {
                     lock(&shared.known).insert(mac);
                 } else {
-                    lock(&shared.tries).add_wrong(client, mac);
+                    lock(&shared.wrong).insert(mac);
+                    lock(&shared.tries).add_wrong(source);
                 }
                 let _ = reply.send(is_correct);
             }

@@ -1,24 +1,40 @@
 //! Limits how many passwords a network can try.
 
 use crate::limits::network;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Maximum number of wrong passwords of a network in a [`PERIOD`].
+/// Maximum number of wrong passwords of a network for one user name in a [`PERIOD`].
 pub(super) const TRIES_MAX: u32 = 8;
+
+/// The same for all names together. It is higher, because all services of a machine have one address.
+const NETWORK_TRIES_MAX: u32 = 64;
 
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Identifies a user, a password and its hash.
+/// Identifies a user name, or a login.
 pub(super) type Mac = [u8; 32];
+
+/// Who tries a password.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Source {
+    network: IpAddr,
+    name: Mac,
+}
+
+impl Source {
+    pub(super) fn new(client: IpAddr, name: Mac) -> Self {
+        Self { network: network(client), name }
+    }
+}
 
 /// The wrong passwords of the current period.
 #[derive(Default)]
 pub(super) struct Tries {
     began: Option<Instant>,
     by_network: HashMap<IpAddr, u32>,
-    wrong: HashSet<Mac>,
+    by_source: HashMap<Source, u32>,
 }
 
 impl Tries {
@@ -29,17 +45,14 @@ impl Tries {
         }
     }
 
-    pub(super) fn was_wrong(&self, mac: &Mac) -> bool {
-        self.wrong.contains(mac)
+    pub(super) fn are_used_up(&self, source: Source) -> bool {
+        self.by_source.get(&source).is_some_and(|wrong| *wrong >= TRIES_MAX)
+            || self.by_network.get(&source.network).is_some_and(|wrong| *wrong >= NETWORK_TRIES_MAX)
     }
 
-    pub(super) fn are_used_up(&self, client: IpAddr) -> bool {
-        self.by_network.get(&network(client)).is_some_and(|wrong| *wrong >= TRIES_MAX)
-    }
-
-    pub(super) fn add_wrong(&mut self, client: IpAddr, mac: Mac) {
-        *self.by_network.entry(network(client)).or_default() += 1;
-        self.wrong.insert(mac);
+    pub(super) fn add_wrong(&mut self, source: Source) {
+        *self.by_network.entry(source.network).or_default() += 1;
+        *self.by_source.entry(source).or_default() += 1;
     }
 }
 
@@ -47,19 +60,32 @@ impl Tries {
 mod tests {
     use super::*;
 
-    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    fn source(host: u8, name: u8) -> Source {
+        Source::new([10, 0, 0, host].into(), [name; 32])
+    }
 
     #[test]
     fn tries_are_counted_in_periods() {
         let (mut tries, now) = (Tries::default(), Instant::now());
         tries.update(now);
         for _ in 0..TRIES_MAX {
-            assert!(!tries.are_used_up(CLIENT));
-            tries.add_wrong(CLIENT, [1; 32]);
+            assert!(!tries.are_used_up(source(1, 1)));
+            tries.add_wrong(source(1, 1));
         }
         tries.update(now + PERIOD / 2);
-        assert!(tries.are_used_up(CLIENT) && tries.was_wrong(&[1; 32]));
+        let others = [source(1, 1), source(1, 2), source(2, 1)];
+        assert_eq!(others.map(|source| tries.are_used_up(source)), [true, false, false]);
         tries.update(now + PERIOD);
-        assert!(!tries.are_used_up(CLIENT) && !tries.was_wrong(&[1; 32]));
+        assert!(!tries.are_used_up(source(1, 1)));
+    }
+
+    #[test]
+    fn a_network_can_only_try_some_names() {
+        let mut tries = Tries::default();
+        for name in 0..NETWORK_TRIES_MAX as u8 {
+            assert!(!tries.are_used_up(source(1, name)));
+            tries.add_wrong(source(1, name));
+        }
+        assert!(tries.are_used_up(source(1, u8::MAX)) && !tries.are_used_up(source(2, u8::MAX)));
     }
 }
