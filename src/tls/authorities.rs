@@ -7,7 +7,9 @@ use openssl::error::ErrorStack;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
-use openssl::x509::{X509, X509Crl, X509ExtendedKeyUsage, X509Ref, X509StoreContext, X509VerifyResult};
+use openssl::x509::{
+    X509, X509Crl, X509ExtendedKeyUsage, X509KeyUsage, X509Ref, X509StoreContext, X509VerifyResult,
+};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -127,9 +129,19 @@ impl Authorities {
                     );
                 }
                 Ok(chain) => return Ok(chain),
-                Err(CertificateError::UnknownIssuer) if is_namesake(certificate, authority) => {
-                    match verify_namesake(certificate, authority, side) {
-                        Ok(()) => return Ok(vec![certificate.clone(), authority.clone()]),
+                Err(CertificateError::UnknownIssuer)
+                    if presented.iter().any(|link| has_signed(authority, link)) =>
+                {
+                    match verify_without_identifiers(presented, authority, side) {
+                        Ok(()) => {
+                            let issuers = presented[1..].iter().filter(|link| !names_as_issuer(link, link));
+                            return Ok([certificate]
+                                .into_iter()
+                                .chain(issuers)
+                                .chain([authority])
+                                .cloned()
+                                .collect());
+                        }
                         Err(error) => problem = error,
                     }
                 }
@@ -197,11 +209,11 @@ fn chain_to(
     verify().unwrap_or(Err(CertificateError::BadEncoding))
 }
 
-/// Whether a certificate has the same subject as the authority that has signed it.
-fn is_namesake(certificate: &X509, authority: &X509) -> bool {
-    names_as_issuer(certificate, certificate)
+/// Whether the name and the signature fit, whatever the key identifiers say.
+fn has_signed(authority: &X509, certificate: &X509) -> bool {
+    names_as_issuer(certificate, authority)
         && may_issue(authority)
-        && authority.issued(certificate) == X509VerifyResult::OK
+        && authority.key_usage().is_none_or(|usages| usages.contains(X509KeyUsage::KEY_CERT_SIGN))
         && authority.public_key().and_then(|key| certificate.verify(&key)).unwrap_or(false)
 }
 
@@ -213,31 +225,47 @@ fn may_issue(trusted: &X509) -> bool {
         || String::from_utf8_lossy(&text).lines().any(|line| line.trim_start().starts_with("CA:TRUE"))
 }
 
-/// OpenSSL takes a namesake without key identifiers for self-signed, and `cfssl` creates such
-/// certificates. So the verifier of rustls checks this link.
-fn verify_namesake(certificate: &X509, authority: &X509, side: &Side) -> Result<(), CertificateError> {
-    for link in [authority, certificate] {
+/// Lets the verifier of rustls check a chain. Like Go, and unlike OpenSSL, it does not rely on key identifiers.
+///
+/// OpenSSL refuses an authority that was extended with its old key, if a certificate names the old serial number. And it
+/// takes a certificate with the subject of its authority for self-signed, if that has no identifiers, as from `cfssl`.
+fn verify_without_identifiers(
+    presented: &[X509],
+    authority: &X509,
+    side: &Side,
+) -> Result<(), CertificateError> {
+    for link in [authority, &presented[0]] {
         chain_to(link, link, &[])?;
     }
     let verify = || {
         let mut roots = RootCertStore::empty();
         roots.add(authority.to_der().ok()?.into()).ok()?;
-        let (roots, provider) = (Arc::new(roots), Arc::new(super::provider()));
-        let (der, now) = (certificate.to_der().ok()?.into(), UnixTime::now());
-        match side {
+        let (roots, provider, now) = (Arc::new(roots), Arc::new(super::provider()), UnixTime::now());
+        let chain: Option<Vec<CertificateDer<'_>>> =
+            presented.iter().map(|link| link.to_der().ok().map(Into::into)).collect();
+        let (first, rest) = chain.as_ref()?.split_first()?;
+        Some(match side {
             Side::Client => {
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build().ok()?;
-                verifier.verify_client_cert(&der, &[], now).ok().map(|_| ())
+                verifier.verify_client_cert(first, rest, now).map(|_| ())
             }
             Side::Server(name) => {
                 let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build().ok()?;
-                verifier.verify_server_cert(&der, &[], name, &[], now).ok().map(|_| ())
+                verifier.verify_server_cert(first, rest, name, &[], now).map(|_| ())
             }
-        }
+        })
     };
-    verify().ok_or_else(|| {
-        other("certificate has the subject of its authority and is not valid here; issue it with another subject".to_owned())
-    })
+    match verify() {
+        Some(Ok(())) => Ok(()),
+        Some(Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))) => {
+            Err(CertificateError::UnknownIssuer)
+        }
+        _ => Err(other(
+            "certificate has the subject of its authority or names an older version of it, and is not valid here; \
+             issue it again, with a subject of its own"
+                .to_owned(),
+        )),
+    }
 }
 
 /// Translates a result of OpenSSL. The numbers are those of `X509_V_ERR_*` in `x509_vfy.h`.

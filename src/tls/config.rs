@@ -78,6 +78,8 @@ pub(crate) struct Settings {
     pub(crate) skips_caller_hosts: bool,
     /// The name that the certificates of servers must have, instead of their hosts.
     pub(crate) server_name: Option<ServerName<'static>>,
+    /// The names by which others call this port.
+    pub(crate) own_names: Vec<ServerName<'static>>,
     /// The certificates come from the cluster secret instead of `files`.
     pub(crate) is_from_secret: bool,
     /// The peer port also accepts callers without TLS, because its fleet is moving to a secret.
@@ -95,6 +97,7 @@ impl Settings {
             verified: if files.trusted_ca.is_some() { Verified::Everybody } else { Verified::Servers },
             skips_caller_hosts: false,
             server_name: None,
+            own_names: Vec::new(),
             is_from_secret: false,
             accepts_plain: false,
         }

@@ -6,10 +6,10 @@ use super::error::TlsError;
 use super::expiry::{Expiry, since_epoch};
 use super::explain::certificate_text;
 use super::files::{File, Files, Identity};
-use super::verifier::{Servers, client_config, server_config};
+use super::verifier::{Servers, check_names, client_config, server_config};
 use openssl::x509::{X509, X509Crl};
 use rustls::pki_types::CertificateDer;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +76,29 @@ impl Credentials {
     /// Checks whether a certificate that was valid is still valid. `chain` must not be empty.
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>], side: &Side) -> Result<(), String> {
         self.authorities.verify(&chain[0], &chain[1..], side).map_err(|problem| certificate_text(&problem))
+    }
+
+    /// Fails if a member with the same settings would refuse these credentials, but accepts the `old` ones.
+    pub(super) fn check_as_peer(&self, old: &Self, settings: &Settings) -> Result<(), TlsError> {
+        let as_server = settings.own_names.iter().cloned().map(Side::Server);
+        let as_caller = (settings.verified == Verified::Everybody).then_some(Side::Client);
+        let mut sides = as_server.chain(as_caller).filter(|side| old.check_own(side, settings).is_ok());
+        sides.try_for_each(|side| self.check_own(&side, settings))
+    }
+
+    fn check_own(&self, side: &Side, settings: &Settings) -> Result<(), TlsError> {
+        let caller = self.files.client.as_ref().filter(|_| matches!(side, Side::Client));
+        let Some(identity) = caller.or(self.files.identity.as_ref()) else { return Ok(()) };
+        let chain = identity.certified_key()?.cert;
+        let refused =
+            |reason: String| identity.cert.invalid(format!("other members would refuse it: {reason}"));
+        match self.authorities.verify(&chain[0], &chain[1..], side) {
+            // A new revocation list takes effect, also if it names this member.
+            Ok(()) | Err(CertificateError::Revoked) => {}
+            Err(problem) => return Err(refused(certificate_text(&problem))),
+        }
+        check_names(&chain[0], &settings.allowed, "peer")
+            .map_err(|_| refused("it has none of the allowed names".to_owned()))
     }
 
     /// Returns whether both ports trust the same authority.

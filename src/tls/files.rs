@@ -84,6 +84,11 @@ impl Identity {
         self.cert.certificates().is_ok_and(|chain| since_epoch(chain[0].not_after()) < now())
     }
 
+    /// Whether the certificate was made by a clock that was ahead.
+    pub(super) fn is_from_the_future(&self) -> bool {
+        self.cert.certificates().is_ok_and(|chain| since_epoch(chain[0].not_before()) > now())
+    }
+
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let cert = self.cert.path.display();

@@ -54,11 +54,9 @@ fn matches(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// Returns `None` if the certificate has several, because programs differ in which one they use.
+/// Returns the last one, as Go does. The subjects of Active Directory have several, such as `CN=Users, CN=alice`.
 pub(super) fn common_name(certificate: &X509Ref) -> Option<String> {
-    let mut entries = certificate.subject_name().entries_by_nid(Nid::COMMONNAME);
-    let first = entries.next()?;
-    if entries.next().is_some() { None } else { first.data().to_string().ok() }
+    certificate.subject_name().entries_by_nid(Nid::COMMONNAME).last()?.data().to_string().ok()
 }
 
 #[cfg(test)]

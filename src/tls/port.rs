@@ -16,7 +16,6 @@ use std::fmt;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
@@ -67,8 +66,8 @@ pub struct TlsPort {
     pub(super) credentials: watch::Sender<Arc<Credentials>>,
     /// See [`TlsPort::reload`].
     pub(super) must_reload: Notify,
-    /// See [`TlsPort::has_invalid_files`].
-    pub(super) has_invalid_files: AtomicBool,
+    /// See [`TlsPort::problem`].
+    pub(super) problem: watch::Sender<Option<String>>,
     /// For failed handshakes, which any host can cause.
     log_limit: LogLimit,
     /// Where handshakes run.
@@ -106,7 +105,7 @@ impl TlsPort {
             settings,
             credentials: watch::Sender::new(Arc::new(credentials)),
             must_reload: Notify::new(),
-            has_invalid_files: AtomicBool::new(false),
+            problem: watch::Sender::new(None),
             log_limit: LogLimit::new(LINES_PER_MINUTE),
             runtime: Handle::current(),
         }))
@@ -202,7 +201,12 @@ impl TlsPort {
 
     /// Whether the files have changed, but are invalid, so that the old ones are still in use.
     pub fn has_invalid_files(&self) -> bool {
-        self.has_invalid_files.load(Ordering::Relaxed)
+        self.problem.borrow().is_some()
+    }
+
+    /// Why the changed files are not in use.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.borrow().clone()
     }
 
     /// Describes a failed handshake, with the file that has decided it.

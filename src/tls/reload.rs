@@ -2,11 +2,11 @@
 //!
 //! Members replace their connections to each other within ten seconds after a change, and at least once per hour.
 
+use super::config::{Role, Verified};
 use super::credentials::Credentials;
 use super::error::TlsError;
 use super::port::TlsPort;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -53,14 +53,13 @@ impl TlsPort {
                 Ok(Err(error)) => Some(error.to_string()),
                 Err(error) => Some(error.to_string()),
             };
-            let is_certain = found.is_some() && found == problem;
-            if is_certain && !self.has_invalid_files() {
-                let problem = found.as_deref().unwrap_or_default();
+            let certain = found.clone().filter(|_| found == problem);
+            if let Some(problem) = certain.as_ref().filter(|_| !self.has_invalid_files()) {
                 tracing::error!(
                     "the new TLS files are invalid, so this member keeps the old ones: {problem}"
                 );
             }
-            self.has_invalid_files.store(is_certain, Ordering::Relaxed);
+            self.problem.send_replace(certain);
             problem = found;
         }
     }
@@ -68,8 +67,12 @@ impl TlsPort {
     /// Returns new credentials if the files have changed.
     fn read_changed(&self) -> Result<Option<Credentials>, TlsError> {
         let old = Arc::clone(&self.credentials.borrow());
-        let files = old.files.read_changed(&self.settings.files)?;
-        files.map(|files| Credentials::new(files, &self.settings)).transpose()
+        let Some(files) = old.files.read_changed(&self.settings.files)? else { return Ok(None) };
+        let new = Credentials::new(files, &self.settings)?;
+        if self.settings.role == Role::Members && self.settings.verified != Verified::Nobody {
+            new.check_as_peer(&old, &self.settings)?;
+        }
+        Ok(Some(new))
     }
 
     /// Warns about files of which less than a fifth of their validity is left.

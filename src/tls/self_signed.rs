@@ -23,14 +23,16 @@ use tempfile::NamedTempFile;
 const YEARS_MAX: u32 = 1000;
 
 /// Returns the paths of a self-signed certificate and its key in `dir`. Creates them if they are
-/// missing, damaged or expired. Other ones stay, because clients may have a copy.
+/// missing, damaged, expired or not yet valid. Other ones stay, because clients may have a copy.
 pub(crate) fn self_signed(
     dir: &Path,
     hosts: &BTreeSet<&str>,
     years: u32,
 ) -> Result<(PathBuf, PathBuf), TlsError> {
     let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
-    if Identity::read(&cert, &key).is_ok_and(|old| old.certified_key().is_ok() && !old.has_expired()) {
+    let is_usable =
+        |old: Identity| old.certified_key().is_ok() && !old.has_expired() && !old.is_from_the_future();
+    if Identity::read(&cert, &key).is_ok_and(is_usable) {
         return Ok((cert, key));
     }
     let create = || -> io::Result<()> {

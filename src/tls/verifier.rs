@@ -174,7 +174,11 @@ impl ClientCertVerifier for Callers {
 }
 
 /// Runs during the handshake, so that the other side gets an alert and can log why it was refused.
-fn check_names(certificate: &CertificateDer<'_>, allowed: &AllowedNames, side: &str) -> Result<(), Error> {
+pub(super) fn check_names(
+    certificate: &CertificateDer<'_>,
+    allowed: &AllowedNames,
+    side: &str,
+) -> Result<(), Error> {
     let AllowedNames { common_names, hosts } = allowed;
     if common_names.is_empty() && hosts.is_empty() {
         return Ok(());

@@ -13,7 +13,7 @@ from checks_secret import FORWARDS
 from cluster import request, use_users
 from fleet import Fleet, secret_file, wait_for, wait_for_log
 from manual import blocks
-from operating import PATIENCE, quorate
+from operating import PATIENCE, Client, quorate
 from programs import start, v3_directory, write
 from recommended import open_tunnel
 from v3_clients import printed
@@ -150,6 +150,12 @@ def ci_job(ctx):
     expect(ctx.shell(runner, without)[0] != 0, "a job without a certificate writes a key")
     for machine in members:
         ctx.succeed(machine.prefix, "quorate status; etcdctl set /local 1")
+
+    root = Client(members[2]).enable_users()
+    root.add_user("ci:battery_staple", {"/config/": "READWRITE"})
+    wait_for(lambda: ctx.shell(runner, here(job))[0] == 0, "a write of the user in the certificate")
+    ctx.succeed((), "quorate cert revoke ci")
+    wait_for(lambda: ctx.shell(runner, here(job))[0] != 0, "the refusal of a revoked certificate")
 
 
 @check("fleet-and-prometheus", timeout=200, modes=FLEET)

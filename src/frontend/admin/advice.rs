@@ -27,6 +27,14 @@ pub(crate) fn of_gone_token(reason: &str) -> Advice {
     }
 }
 
+/// The member keeps its old TLS files for this reason.
+pub(crate) fn of_tls_files(reason: &str) -> Advice {
+    Advice {
+        meaning: format!("the new TLS files are not in use: {reason}").into(),
+        remedy: "Correct them before this member restarts. It then loads them by itself.".into(),
+    }
+}
+
 /// A notice, because self-healing has found no better voter.
 pub(crate) fn of_crowded_zone(zone: &str) -> String {
     format!(

@@ -78,12 +78,14 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         }
         Some(TokenProblem::Lost) | None => (None, None),
     };
+    let tls_problem = app.config.listeners.tls_ports.iter().find_map(|(_, port)| port.problem());
     let mistakes = [
         has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
         app.member.is_refused(&status).then_some(advice::REFUSED),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         token_gone,
+        tls_problem.as_deref().map(advice::of_tls_files),
     ];
     let crowded = healing.crowded_zone(&state.member_infos).filter(|_| status.is_leader());
     let notices =

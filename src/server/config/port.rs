@@ -170,6 +170,8 @@ impl Port<'_> {
         let mut settings = Settings::new(self.role, self.files, &self.config.tls_protocol, self.allowed);
         settings.verified = self.verified();
         settings.skips_caller_hosts = self.config.peer_skip_client_san_verification;
+        settings.own_names =
+            self.advertised.iter().filter_map(|url| url.host().to_owned().try_into().ok()).collect();
         // Forged SRV records could name any host that has a public certificate.
         let domain = self.config.discovery_srv.clone().filter(|_| self.files.trusted_ca.is_none());
         settings.server_name = domain.and_then(|domain| domain.try_into().ok());

@@ -119,7 +119,7 @@ fn execute(args: &Args) -> Result<String, CertError> {
         Action::Renew { names, validity } => {
             let issued = open()?.renew(names, validity.duration())?;
             list(&issued)
-                + "\nCopy each directory to its machine again. Members load new files without a restart.\n"
+                + "\nCopy the files *.crt, *.key and *.crl to their machines again. Members load them without a restart.\n"
         }
         Action::Revoke { names } => {
             let mut text = format!("Revoked: {}\n", names.join(", "));
@@ -158,8 +158,9 @@ fn how_to_install(dir: &Path, install_dir: &Path) -> String {
     });
     let install = install_dir.display();
     format!(
-        "\nCopy each directory to its machine, as {install}. The files must belong to the user of the server.\n\
-         Then start each member with the variables in {install}/{ENVIRONMENT_FILE}, or with these flags:\n\n  {}\n\n\
+        "\nCopy each member's files *.crt, *.key and *.crl to {install} on its machine. They must belong to the user of the server.\n\
+         To switch all ports and commands of a machine to TLS, also copy {ENVIRONMENT_FILE}, and start the member with its variables,\n\
+         or with these flags:\n\n  {}\n\n\
          {} contains the keys of the authorities. Keep it secret, and back it up.\n",
         flags.join(" \\\n  "),
         dir.join(AUTHORITIES).display(),
