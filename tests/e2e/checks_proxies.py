@@ -47,7 +47,7 @@ def nginx(ctx, member):
             tls += f"{kind}_ssl_certificate {files.cert}; {kind}_ssl_certificate_key {files.key};"
     grpc = f"grpc_pass {member.url.replace('http', 'grpc')};"
     config = f"""
-        daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
+        daemon off; master_process off; pid nginx{ports[0]}.pid; error_log stderr; events {{}}
         http {{
             access_log off; {tls} {" ".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))}
             server {{
@@ -60,7 +60,7 @@ def nginx(ctx, member):
             }}
         }}
 """
-    start(ctx, "nginx", find("nginx"), "-e", "stderr", "-p", ctx.dir, "-c", write(ctx, "nginx.conf", config))
+    start(ctx, f"nginx{ports[0]}", find("nginx"), "-e", "stderr", "-p", ctx.dir, "-c", write(ctx, f"nginx{ports[0]}.conf", config))
     return ports
 
 
