@@ -61,7 +61,7 @@ pub(crate) use short_ttl::{RESTARTED_TTL_MAX, RESTARTS_MAX};
 pub use state_machine::{Outcome, Store};
 pub use time::ClusterTime;
 pub use usage::{OVER_QUOTA, OverQuota, Usage, is_over_quota};
-pub use v2::command::{COMMAND_BYTES_MAX, Command, Compare};
+pub use v2::command::{COMMAND_BYTES_MAX, Command, Compare, HEARTBEAT_BYTES_MAX};
 pub use v2::error::{ErrorCode, StoreError};
 pub use v2::history::{EventHistory, HistoryLimits};
 pub use v2::watch::{WatcherHub, WatcherId};

@@ -10,7 +10,7 @@ use super::origin::Origin;
 use super::removed::Removed;
 use super::revisions::{Revision, Revisions};
 use super::time::ClusterTime;
-use super::v2::command::Command;
+use super::v2::command::{Command, HEARTBEAT_BYTES_MAX};
 use super::v2::error::{ErrorCode, StoreError};
 use super::v2::history::{EventHistory, HistoryLimits};
 use bytes::Bytes;
@@ -280,8 +280,8 @@ impl Store {
         }
     }
 
-    /// Whether a command only moves a deadline: a refresh, or a write with a TTL that repeats the value
-    /// of an expiring node.
+    /// Whether a command is a heartbeat: a refresh, or a write with a TTL to an expiring node. The value must be
+    /// the same or small, such as a timestamp.
     pub(crate) fn is_renewal(&self, command: &Command) -> bool {
         match command {
             Command::Set { refresh: true, .. }
@@ -291,7 +291,8 @@ impl Store {
             | Command::Update { key, value, ttl: Some(_), .. }
             | Command::CompareAndSwap { key, value, ttl: Some(_), .. } => {
                 let old = self.nodes.get(key.as_bytes());
-                old.is_some_and(|old| old.expires() && old.value().unwrap_or_default() == &value[..])
+                let is_same = |old: &Node| old.value().unwrap_or_default() == &value[..];
+                old.is_some_and(|old| old.expires() && (value.len() <= HEARTBEAT_BYTES_MAX || is_same(old)))
             }
             _ => false,
         }

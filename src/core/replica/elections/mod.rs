@@ -121,7 +121,8 @@ impl Elections {
     }
 }
 
-/// Whether `raft` may campaign. Besides a member that lacks its keys or acknowledged entries, this
+/// Whether `raft` may campaign. A member that lacks its keys or acknowledged entries may not. Nor may one that has not
+/// stored its term: with a hanging disk, it would depose one leader after the other. This also
 /// excludes two cases in which `raft` would panic:
 /// - after this member received a snapshot and before the snapshot is on disk, because `hup`
 ///   reads the log from `applied`, and the snapshot has replaced that part;
@@ -131,6 +132,7 @@ pub(crate) fn may_campaign(node: &RaftNode, log: &Log, participant: &Participant
     let raft = node.raft();
     let wins_at_once = raft.prs().is_singleton();
     log.writes().may_campaign()
+        && raft.term <= log.writes().durable_term()
         && node.has_keys()
         && participant.may_lead(node)
         && raft.snap().is_none()

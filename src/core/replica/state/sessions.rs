@@ -180,6 +180,18 @@ mod tests {
     }
 
     #[test]
+    fn an_old_session_stays_while_it_is_busy() {
+        let mut sessions = Sessions::default();
+        sessions.open(0, 0, 1);
+        assert!(sessions.admit(0, 0));
+        for id in 1..=2 * SESSIONS_MAX as u64 {
+            sessions.open(id, 0, 2 * id);
+            sessions.open(0, 0, 2 * id + 1);
+            assert!(!sessions.admit(0, 0), "a resent write is applied again after {id} other sessions");
+        }
+    }
+
+    #[test]
     fn the_least_recently_used_session_is_dropped_first() {
         let mut sessions = Sessions::default();
         for id in 0..=SESSIONS_MAX as u64 {

@@ -13,6 +13,9 @@ impl Replica {
     ///
     /// These messages promise only that this member knows no later term. That is true even if its
     /// present term is not on disk yet.
+    ///
+    /// The answer to a leader of an earlier term acknowledges no entry, and is sent too. That leader then steps down,
+    /// so a candidate whose disk hangs gets a leader that it can follow.
     pub(super) fn send_without_fsync(&mut self, messages: Vec<Message>) -> Vec<Message> {
         let term = self.node.raft().term;
         let (now, later): (Vec<_>, Vec<_>) = messages.into_iter().partition(|message| {
@@ -20,7 +23,7 @@ impl Replica {
                 MessageType::MsgHeartbeatResponse
                 | MessageType::MsgReadIndex
                 | MessageType::MsgReadIndexResp => true,
-                MessageType::MsgAppendResponse => message.reject,
+                MessageType::MsgAppendResponse => message.reject || message.index == 0,
                 _ => false,
             };
             needs_no_disk && (message.term == 0 || message.term == term)

@@ -8,6 +8,9 @@ use bytes::Bytes;
 /// other.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 
+/// A write with a TTL counts as a heartbeat up to this size, in bytes, even if its value is new.
+pub const HEARTBEAT_BYTES_MAX: usize = 4 << 10;
+
 /// Maximum size of the paths of all directories above the key of a command, in bytes. Every directory
 /// is a node with its whole path, so a small command could create megabytes.
 ///

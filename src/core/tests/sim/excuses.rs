@@ -55,8 +55,6 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     ServiceOfLiar: "A service expires, because its member has lied, and the leader has stopped talking to it.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    CandidateWaitsForDisk: "A service expires, because its member cannot store a term above the leader's, and so has no leader.",
-        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     WriteOfOtherHistory: "The remaining cluster lacks a write that was acknowledged before a recovery, or by another cluster.",
         [Errors 70];
     LastCopyDestroyed: "The last copy of such a write was on a machine that the operator has lost or emptied.",

@@ -4,7 +4,7 @@ use super::net::Net;
 use super::recovery::followers;
 use super::*;
 use crate::proto::command::{Batch, Request};
-use crate::store::{Command, Compare, Key, v3};
+use crate::store::{Command, Compare, HEARTBEAT_BYTES_MAX, Key, v3};
 use SpaceLevel::{Ample, Exhausted, Low};
 use bytes::Bytes;
 
@@ -19,6 +19,12 @@ fn key(path: &str) -> Key {
 
 fn set(path: &str, value: &'static str) -> Command {
     Command::Set { key: key(path), value: value.into(), dir: false, ttl: TTL, refresh: false }
+}
+
+/// A heartbeat with a value that is too large to change in one.
+fn large(path: &str, byte: u8) -> Command {
+    let value = vec![byte; HEARTBEAT_BYTES_MAX + 1].into();
+    Command::Set { key: key(path), value, dir: false, ttl: TTL, refresh: false }
 }
 
 fn succeeds(net: &mut Net, at: u64, input: Input) -> bool {
@@ -50,7 +56,7 @@ fn with_services() -> Net {
     }
     let directory =
         Command::Set { key: key("/dir"), value: Bytes::new(), dir: true, ttl: TTL, refresh: false };
-    for command in [set("/live", "a"), set("/dead", "a"), directory] {
+    for command in [set("/live", "a"), set("/dead", "a"), directory, set("/stamp", "0"), large("/large", 1)] {
         assert!(write(&mut net, 1, command));
     }
     for id in [LIVE, DEAD] {
@@ -102,10 +108,15 @@ fn while_renewals_succeed_only_dead_services_expire() {
         enter(&mut net);
         for round in 0..u64::from(TTL_TICKS) / 5 + 2 {
             assert_eq!(renew(&mut net, round % 3 + 1), [true; 5], "state {number}");
+            let stamp = ["9", "10"][round as usize % 2];
+            assert!(
+                write(&mut net, 1, set("/stamp", stamp)) && write(&mut net, 2, large("/large", 1)),
+                "state {number}"
+            );
         }
         assert_eq!(dead_services(&net), [false; 2], "state {number}");
         for at in 1..=3 {
-            assert!(!write(&mut net, at, set("/live", "b")), "another value in state {number}");
+            assert!(!write(&mut net, at, large("/large", 2)), "another large value in state {number}");
             assert!(!write(&mut net, at, set("/new", "a")), "a new key in state {number}");
         }
     }
@@ -119,7 +130,7 @@ fn renewals_succeed_during_the_alarm_corrupt() {
     for _ in 0..TTL_TICKS / 5 + 2 {
         assert_eq!(renew(&mut net, 2), [true; 5]);
     }
-    assert!(!write(&mut net, 2, set("/live", "b")));
+    assert!(!write(&mut net, 2, large("/live", 1)));
     assert!(write(&mut net, 1, alarm.disarm()));
     assert_eq!((renew(&mut net, 2), dead_services(&net)), ([true; 5], [false; 2]));
 }

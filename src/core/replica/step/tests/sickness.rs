@@ -94,16 +94,27 @@ fn a_compaction_waits_for_a_follower_unless_it_is_stuck_or_silent_or_space_is_lo
 
 #[test]
 fn a_renewal_in_the_queue_of_the_leader_is_applied_before_the_expiry() {
+    let key = Key::parse(b"/a");
+    renewal_precedes_expiry(Command::Set {
+        key,
+        value: "".into(),
+        dir: false,
+        ttl: Some(5_000),
+        refresh: true,
+    });
+    renewal_precedes_expiry(set("/a", 5_000, Some(5_000)));
+}
+
+fn renewal_precedes_expiry(command: Command) {
     let mut net = Net::founded(1..=1);
     net.step(1, Input::Write { token: Token(1), command: set("/a", 0, Some(300)) });
     net.slow.insert(1);
     net.step(1, Input::Write { token: Token(2), command: set("/other", 0, None) });
-    let key = Key::parse(b"/a");
-    let command = Command::Set { key, value: "".into(), dir: false, ttl: Some(5_000), refresh: true };
     net.step(1, Input::Write { token: Token(3), command });
     net.now += Duration::from_millis(350);
     net.run(10);
-    assert!(has_key(&net, 1, "/a"));
+    let replaced = |reply: &Reply| matches!(reply, Reply::Write { token: Token(3), result: Ok(event), .. } if event.prev_node.is_some());
+    assert!(has_key(&net, 1, "/a") && net.replies.iter().any(|(_, reply)| replaced(reply)));
     net.run(50);
     assert!(!has_key(&net, 1, "/a"));
 }

@@ -26,7 +26,6 @@ const FIRST_NUMBER: u64 = 1 << 45;
 /// Causes of an expiry that the guarantee does not name, and that therefore need an excuse.
 const WITH_LIAR: &str = "services lost with the faulty follower";
 const WITH_HEARTBEATS: &str = "services lost with their heartbeats";
-const WITH_CANDIDATE: &str = "services lost with a candidate that waits for its disk";
 
 #[derive(Clone, Copy, Debug)]
 enum Heartbeat {
@@ -157,11 +156,6 @@ impl World {
         } else if self.is_faulty(at) && leader.split().is_some() {
             // Its false reports look like another history, so the leader has stopped talking to it.
             Some(WITH_LIAR)
-        } else if replica.status().term > leader.status().term.max(member.disk.hard_state().term)
-            && member.disk.hangs_until.max(member.disk.full_until) > self.now
-        {
-            // It ignores the leader of a lower term, and cannot announce its own term before that is stored.
-            Some(WITH_CANDIDATE)
         } else {
             None
         }
@@ -209,7 +203,6 @@ impl World {
                 match cause {
                     WITH_LIAR => self.excuses = self.excuses.with(Excuse::ServiceOfLiar),
                     WITH_HEARTBEATS => self.excuses = self.excuses.with(Excuse::HeartbeatsLost),
-                    WITH_CANDIDATE => self.excuses = self.excuses.with(Excuse::CandidateWaitsForDisk),
                     _ => {}
                 }
                 service.number = FIRST_NUMBER;

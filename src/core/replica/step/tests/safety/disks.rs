@@ -29,6 +29,20 @@ fn followers_with_stuck_disks_confirm_reads_but_no_write() {
 }
 
 #[test]
+fn a_candidate_with_a_stuck_disk_gets_a_leader_again() {
+    let (mut net, from, [to, _]) = three_voters();
+    net.full.insert(to, vec![]);
+    let (msg_type, term) = (MessageType::MsgTimeoutNow, net.members[&to].status().term);
+    deliver_message(&mut net, Message { msg_type, from, to, term, ..Message::default() });
+    assert_eq!(net.members[&to].status().term, term + 1);
+    net.run(60);
+    let settled = net.members[&to].status().term;
+    assert!(net.write(to, "new"));
+    net.run(100);
+    assert_eq!(net.members[&to].status().term, settled);
+}
+
+#[test]
 fn a_leader_with_a_stuck_disk_does_not_count_itself() {
     let (mut net, leader, [follower, away]) = three_voters();
     net.cut.insert(away);

@@ -37,6 +37,22 @@ fn a_restored_member_does_not_apply_entries_that_were_never_committed() {
 }
 
 #[test]
+fn an_own_entry_of_another_term_is_not_the_committed_one() {
+    for offset in [-1, 1] {
+        let (mut net, to) = with_overwritten_tail();
+        let (from, node) = (net.leader(), &net.members[&to].node);
+        let (committed, commit, own_term) =
+            (node.committed(), node.last_index(), node.raft().raft_log.last_term());
+        let (msg_type, term) = (MessageType::MsgHeartbeat, net.members[&from].status().term);
+        let mut heartbeat = Message { msg_type, from, to, term, commit, ..Message::default() };
+        borrowed::set_commit_term(&mut heartbeat, own_term.strict_add_signed(offset));
+        net.cut.insert(to);
+        deliver_message(&mut net, heartbeat);
+        assert_eq!(net.members[&to].node.committed(), committed, "{offset}");
+    }
+}
+
+#[test]
 fn a_heartbeat_without_the_term_of_its_entry_commits_no_overwritten_entries() {
     let (mut net, restored) = with_overwritten_tail();
     let leader = net.leader();
