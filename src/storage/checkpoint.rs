@@ -102,6 +102,16 @@ impl Checkpoints {
     ///
     /// After an error, the newest checkpoint still exists, and the call may be repeated.
     pub fn save(&self, at: LogPosition, records: impl Iterator<Item = Record>) -> Result<(), StorageError> {
+        self.save_instead_of(0, at, records)
+    }
+
+    /// Like [`Self::save`], for a checkpoint that replaces this many bytes of the log. It may take as much from the reserve.
+    pub(crate) fn save_instead_of(
+        &self,
+        log_bytes: u64,
+        at: LogPosition,
+        records: impl Iterator<Item = Record>,
+    ) -> Result<(), StorageError> {
         let mut kept = self.lock();
         if kept.contains(&at) {
             return Ok(());
@@ -110,7 +120,12 @@ impl Checkpoints {
         self.remove_older(&mut kept)?;
         tracing::debug!("removed the older checkpoints");
         let tmp = files::with_suffix(&self.dir.join(dir_name(at.index)), TMP_SUFFIX);
-        let saved = self.write(&tmp, at, records).and_then(|()| self.rename_complete(&tmp, at, &mut kept));
+        let reserve_bytes = match log_bytes {
+            0 => self.reserve_bytes,
+            _ => self.reserve_bytes.min(files::disk_space(&self.dir)?.free.saturating_sub(log_bytes)),
+        };
+        let saved = Self::write(&tmp, at, records, reserve_bytes)
+            .and_then(|()| self.rename_complete(&tmp, at, &mut kept));
         if saved.is_err() {
             let _ = files::remove(&tmp);
         }
@@ -273,15 +288,15 @@ impl Checkpoints {
     }
 
     fn write(
-        &self,
         dir: &Path,
         at: LogPosition,
         records: impl Iterator<Item = Record>,
+        reserve_bytes: u64,
     ) -> Result<(), StorageError> {
         files::remove(dir)?;
         files::create_dir(dir)?;
         crash_point!("checkpoint.begun");
-        database::write(dir, records, self.reserve_bytes)?;
+        database::write(dir, records, reserve_bytes)?;
         tracing::debug!("wrote the database of a checkpoint");
         crash_point!("checkpoint.written");
         Manifest::write(dir, at)?;

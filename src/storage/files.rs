@@ -194,6 +194,10 @@ pub struct DiskSpace {
     pub free: u64,
     /// Total size.
     pub total: u64,
+    /// How many more files it can have.
+    pub free_inodes: u64,
+    /// 0 if it has no fixed number, like Btrfs.
+    pub total_inodes: u64,
 }
 
 /// Returns the space of the file system that contains `path`. If it reports no size, as ramfs does, the total is 0
@@ -202,7 +206,8 @@ pub fn disk_space(path: &Path) -> Result<DiskSpace, StorageError> {
     let stat = rustix::fs::statvfs(path).context("reading the free space of", path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let free = if stat.f_blocks == 0 { u64::MAX } else { bytes(stat.f_bavail) };
-    Ok(DiskSpace { free, total: bytes(stat.f_blocks) })
+    let free_inodes = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
+    Ok(DiskSpace { free, total: bytes(stat.f_blocks), free_inodes, total_inodes: stat.f_files })
 }
 
 /// Fails with `NoSpace` if less than `reserve_bytes` of the disk are free. They are reserved for

@@ -178,6 +178,35 @@ def full_during_election(ctx):
     eventually(lambda: all(health(ctx, member) == '{"health":"true"}' for member in rest), 10, "the alarm ends")
 
 
+@check("disk-nearly-full-frees-its-log", timeout=200)
+def renewals_free_the_log(ctx):
+    """Less than half of the reserve is free, and the renewals are several times as large as that."""
+    (member,) = disk_cluster(ctx, size=1, extra=["--history-bytes=100000", "--v3-history-bytes=100000"])
+    ctx.put(member, "/announce/web", "first", ttl=600)
+    fill(member, RESERVE_MIB * 0.45)
+    eventually(lambda: "NOSPACE" in health(ctx, member), 10, "the alarm")
+    for number in range(RESERVE_MIB * 1500):
+        ctx.put(member, "/announce/web", f"{number} {'v' * 1000}", ttl=600)
+        time.sleep(0.003)
+
+
+@check("disk-without-inodes")
+def without_inodes(ctx):
+    (member,) = ctx.static_cluster(1, start=False)
+    mount(ctx, member, "-t", "tmpfs", "-o", "size=1g,nr_inodes=2000,mode=700", "tmpfs")
+    ctx.wait_healthy([member.start()])
+    ctx.put(member, "/announce/web", "10.0.0.7:80", ttl=600)
+    files = [member.data / "member" / f"{number}.tmp" for number in range(os.statvfs(member.data).f_favail - 50)]
+    for file in files:
+        file.touch()
+    eventually(lambda: "NOSPACE" in health(ctx, member) and "free_inodes=" in member.output(), 10, "the alarm and its cause")
+    expect_no_space(ctx, member, "/refused")
+    ctx.put(member, "/announce/web", "10.0.0.7:80", ttl=600)
+    for file in files:
+        file.unlink()
+    eventually(lambda: can_write(member, "/after"), 10, "writes succeed again")
+
+
 @check("disk-full-of-the-only-member", timeout=120)
 def full_single(ctx):
     """Nobody can take over. The member is ready only because it serves reads."""

@@ -76,7 +76,8 @@ pub(crate) fn of_clock(name: &str, seconds_ahead: i64) -> Advice {
 
 /// Returns the advice for an alarm by its name. `heals` says whether the cluster heals itself.
 pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
-    const FREE_SPACE: &str = "Free some space on the disk of its data directory.";
+    const FREE_SPACE: &str =
+        "Free some space on the disk of its data directory, or some inodes if `df -i` shows few.";
     const READ_LOG: &str = "If this lasts, read its log.";
     let (meaning, remedy) = match name {
         "NOSPACE" => ("its disk is nearly full", FREE_SPACE),

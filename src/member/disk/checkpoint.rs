@@ -45,7 +45,7 @@ impl<I: Iterator> Iterator for Throttled<I> {
 /// for it, and without privileges a lowered priority cannot be raised again.
 pub(crate) fn write_in_background(
     checkpoints: Arc<Checkpoints>,
-    state: State,
+    (state, log_bytes): (State, u64),
     driver: mpsc::Sender<DriverInput>,
     stats: Arc<ServerStats>,
     may_pause: Receiver<()>,
@@ -63,7 +63,7 @@ pub(crate) fn write_in_background(
             if let Some(upto) = checkpoints.keep_only_newest()? {
                 let _ = driver.blocking_send(DriverInput::Replica(Input::Compactable { upto }));
             }
-            checkpoints.save(at, records)
+            checkpoints.save_instead_of(log_bytes, at, records)
         });
         let saved = std::panic::catch_unwind(save);
         let _ = driver.blocking_send(report(saved, at.index, started, &checkpoints, &stats));

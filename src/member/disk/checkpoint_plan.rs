@@ -160,6 +160,11 @@ impl CheckpointPlan {
         Some(priority)
     }
 
+    /// How much of the log the running checkpoint replaces, in bytes.
+    pub(crate) fn replaced_bytes(&self) -> u64 {
+        self.running.map_or(0, |running| running.before.1)
+    }
+
     /// Whether the running checkpoint must not pause, because half of the log until the next one is written.
     pub(crate) fn is_late(&self) -> bool {
         self.running.is_some_and(|running| {

@@ -23,8 +23,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RESERVE_BYTES: u64 = 64 << 20;
 const RESERVE_SHARE: u64 = 10;
 
+/// The same for inodes. A checkpoint needs about ten.
+const RESERVE_INODES: u64 = 100;
+
 /// Each level, the free space below which it begins, and the free space at which it ends. Both are in
-/// eighths of the reserve. A checkpoint leaves half of the reserve free, so it never exhausts the disk.
+/// eighths of the reserve. A checkpoint leaves half of the reserve free, unless it is smaller than the log that it replaces.
 const LEVELS: [(SpaceLevel, u64, u64); 3] =
     [(SpaceLevel::Exhausted, 1, 2), (SpaceLevel::Low, 8, 10), (SpaceLevel::Filling, 24, 32)];
 
@@ -81,7 +84,9 @@ impl FreeSpace {
         self.free.store(i64::try_from(measured.free).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.has_size.store(measured.total > 0, Ordering::Relaxed);
         let before = SpaceLevel::try_from(self.level.load(Ordering::Relaxed)).unwrap_or_default();
-        let level = level_of(measured.free, reserve, before);
+        let inodes = RESERVE_INODES.min(measured.total_inodes / RESERVE_SHARE).min(reserve);
+        let level =
+            level_of(measured.free, reserve, before).max(level_of(measured.free_inodes, inodes, before));
         self.level.store(level.into(), Ordering::Relaxed);
         level
     }
@@ -120,7 +125,7 @@ impl DiskMonitor {
         self.alarms.space.store(level >= SpaceLevel::Low, Ordering::Relaxed);
         let before = std::mem::replace(&mut self.level, level);
         if before != level {
-            log_level(dir, measured.free, self.space.reserve_bytes(), level, before >= SpaceLevel::Low);
+            log_level(dir, measured, self.space.reserve_bytes(), level, before >= SpaceLevel::Low);
         }
         // Each check reports, because the driver's queue may be full, or a report of the log thread may be late.
         let _ = self.driver.try_send(DriverInput::Replica(Input::DiskSpace { level }));
@@ -129,15 +134,20 @@ impl DiskMonitor {
 
 fn fullest_disk([log, state]: &[PathBuf; 2]) -> Result<(&Path, DiskSpace), StorageError> {
     let (log, state) = ((log.as_path(), disk_space(log)?), (state.as_path(), disk_space(state)?));
-    Ok(std::cmp::min_by_key(log, state, |(_, space)| space.free))
+    let (_, DiskSpace { free_inodes, total_inodes, .. }) =
+        std::cmp::min_by_key(log, state, |(_, space)| space.free_inodes);
+    let (dir, space) = std::cmp::min_by_key(log, state, |(_, space)| space.free);
+    Ok((dir, DiskSpace { free_inodes, total_inodes, ..space }))
 }
 
-fn log_level(dir: &Path, free: u64, reserve: u64, level: SpaceLevel, was_low: bool) {
-    let (path, free_mib, reserve_mib) = (dir.display(), free >> 20, reserve >> 20);
+fn log_level(dir: &Path, space: DiskSpace, reserve: u64, level: SpaceLevel, was_low: bool) {
+    let (path, free_mib, reserve_mib) = (dir.display(), space.free >> 20, reserve >> 20);
+    let free_inodes = (space.free_inodes < 10 * RESERVE_INODES).then_some(space.free_inodes);
     match level {
         SpaceLevel::Exhausted => tracing::error!(
             %path,
             free_mib,
+            free_inodes,
             reserve_mib,
             "the disk is nearly full: unless enough other members have space, the cluster refuses even \
              renewals, and no key expires. Free some space on this disk"
@@ -145,6 +155,7 @@ fn log_level(dir: &Path, free: u64, reserve: u64, level: SpaceLevel, was_low: bo
         SpaceLevel::Low => tracing::error!(
             %path,
             free_mib,
+            free_inodes,
             reserve_mib,
             "the disk is nearly full: the cluster refuses writes unless enough other members have space. \
              Free some space on this disk"
@@ -153,6 +164,7 @@ fn log_level(dir: &Path, free: u64, reserve: u64, level: SpaceLevel, was_low: bo
         SpaceLevel::Filling => tracing::warn!(
             %path,
             free_mib,
+            free_inodes,
             refuses_writes_at_mib = reserve_mib,
             "the disk fills up: free some space before the cluster refuses writes"
         ),
@@ -168,7 +180,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn measured(free_mib: u64) -> DiskSpace {
-        DiskSpace { free: free_mib * MIB, total: 160 * MIB }
+        DiskSpace { free: free_mib * MIB, total: 160 * MIB, free_inodes: u64::MAX, total_inodes: 0 }
     }
 
     #[test]
@@ -186,6 +198,17 @@ mod tests {
         );
         assert_eq!(space.update(measured(30), Some(40 * MIB)), Low, "as configured");
         assert_eq!(space.update(measured(0), Some(0)), Ample, "no reserve");
+    }
+
+    #[test]
+    fn inodes_count_as_space() {
+        let space = FreeSpace::default();
+        for (free_inodes, level) in [(300, Ample), (299, Filling), (99, Low), (11, Exhausted), (400, Ample)] {
+            assert_eq!(
+                space.update(DiskSpace { free_inodes, total_inodes: 5_000, ..measured(100) }, None),
+                level
+            );
+        }
     }
 
     #[test]

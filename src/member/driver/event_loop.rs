@@ -532,7 +532,7 @@ impl Driver {
         self.checkpoint_may_pause = Some(sender);
         self.checkpoint_thread = checkpoint::write_in_background(
             Arc::clone(&self.context.checkpoints),
-            state.clone(),
+            (state.clone(), self.checkpoint_plan.replaced_bytes()),
             self.context.driver_sender.clone(),
             Arc::clone(&self.context.stats),
             may_pause,
