@@ -5,6 +5,7 @@
 //! | `web.DOMAIN` | A and AAAA of all instances |
 //! | `_web._tcp.DOMAIN` | SRV of all instances, with the addresses of their targets attached |
 //! | `1.web.DOMAIN` | A or AAAA of one instance. It is the target of its SRV record |
+//! | `web.team.DOMAIN`, `_web._tcp.team.DOMAIN` | the same for the instances in the directory `team/web` |
 //! | `DOMAIN` | SOA and NS, which name the domain itself as the server, and A or AAAA of this server |
 
 use super::zone::{Service, Zone};
@@ -113,23 +114,32 @@ impl Domain {
     fn look_up(&self, zone: &Zone, question: &Question<'_>) -> Option<Answer> {
         let name = question.name.to_lowercase();
         let own_labels = name.iter().take(name.iter().len() - self.0.iter().len());
-        let labels: Vec<&str> = own_labels.map(|label| str::from_utf8(label).ok()).collect::<Option<_>>()?;
-        Some(match labels[..] {
+        let labels = own_labels.map(|label| str::from_utf8(label).ok().filter(|label| !label.contains('.')));
+        let labels: Vec<&str> = labels.collect::<Option<_>>()?;
+        Some(match &labels[..] {
             [] => self.apex(question),
             // NXDOMAIN for `_tcp` would tell a resolver that no name below it exists (RFC 8020).
-            ["_tcp"] => Answer::default(),
-            [service] => addresses(zone.service(service)?.values().map(|address| &address.host), question),
-            [service, "_tcp"] => {
-                let name = service.strip_prefix('_')?;
-                let service = zone.service(name)?;
+            ["_tcp", outer @ ..] if outer.is_empty() || zone.service(&outer.join(".")).is_some() => {
+                Answer::default()
+            }
+            [service, "_tcp", outer @ ..] => {
+                let name = [&[service.strip_prefix('_')?], outer].concat().join(".");
+                let service = zone.service(&name)?;
                 if question.wants(RecordType::SRV) {
-                    locations(service, &self.0.prepend_label(name.as_bytes()).ok()?, question)
+                    locations(service, &absolute_name(&name)?.append_domain(&self.0).ok()?, question)
                 } else {
                     Answer::default()
                 }
             }
-            [instance, service] => addresses([&zone.service(service)?.get(instance)?.host], question),
-            _ => return None,
+            [first, outer @ ..] => {
+                match zone.service(&outer.join(".")).and_then(|service| service.get(*first)) {
+                    Some(instance) => addresses([&instance.host], question),
+                    None => addresses(
+                        zone.service(&labels.join("."))?.values().map(|address| &address.host),
+                        question,
+                    ),
+                }
+            }
         })
     }
 

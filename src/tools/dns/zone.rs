@@ -1,15 +1,14 @@
 //! The instances by their names in the DNS. A change touches only the entry of its own key.
 
-use crate::tools::lookup::{Address, Instance, Omission, is_label};
+use crate::tools::lookup::{Address, Instance, Omission};
 use std::collections::{BTreeMap, HashMap};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The addresses of a service, by the labels of its instances. Never empty.
 pub(super) type Service = BTreeMap<Box<str>, Address>;
 
 #[derive(Debug, Default)]
 pub(super) struct Zone {
-    /// By their names in lower case.
+    /// By their names in lower case. Those with a dot are directories of a service.
     services: HashMap<Box<str>, Service>,
     instance_count: usize,
     omitted: BTreeMap<Instance, Problem>,
@@ -26,9 +25,17 @@ struct Problem {
 impl Zone {
     /// Sets the value of an instance, or removes it. Returns what is left out and why, if that is new.
     pub(super) fn set(&mut self, instance: Instance, value: Option<&[u8]>) -> Option<String> {
-        let (name, label) = (instance.service().to_ascii_lowercase(), label(&instance));
+        // A service with a dot has no name, and must not be taken for a directory.
+        let service =
+            (!instance.service().contains('.')).then(|| (instance.service().to_owned(), instance.name()));
+        let places =
+            service.into_iter().flat_map(|service| std::iter::once(service).chain(instance.directories()));
+        let places: Vec<_> =
+            places.map(|(place, name)| (place.to_ascii_lowercase(), instance.label(name))).collect();
         let known_problem = self.omitted.remove(&instance);
-        self.remove(&name, &label);
+        for (name, label) in &places {
+            self.remove(name, label);
+        }
         let address = Address::parse(value?);
         let problem = match address.as_ref().map(|address| Omission::of(&instance, address)) {
             Ok(omission) => omission.map(|omission| Problem {
@@ -40,8 +47,10 @@ impl Zone {
         if let Ok(address) = address
             && problem.as_ref().is_none_or(|problem| !problem.is_invalid)
         {
-            let replaced = self.services.entry(name.into()).or_default().insert(label.into(), address);
-            self.instance_count += usize::from(replaced.is_none());
+            self.instance_count += 1;
+            for (name, label) in places {
+                self.services.entry(name.into()).or_default().insert(label.into(), address.clone());
+            }
         }
 
         let problem = problem?;
@@ -52,7 +61,7 @@ impl Zone {
 
     fn remove(&mut self, name: &str, label: &str) {
         let Some(service) = self.services.get_mut(name) else { return };
-        self.instance_count -= usize::from(service.remove(label).is_some());
+        self.instance_count -= usize::from(service.remove(label).is_some() && !name.contains('.'));
         if service.is_empty() {
             self.services.remove(name);
         }
@@ -64,7 +73,7 @@ impl Zone {
     }
 
     pub(super) fn service_count(&self) -> usize {
-        self.services.len()
+        self.services.keys().filter(|name| !name.contains('.')).count()
     }
 
     pub(super) fn instance_count(&self) -> usize {
@@ -73,16 +82,6 @@ impl Zone {
 
     pub(super) fn invalid_count(&self) -> usize {
         self.omitted.values().filter(|problem| problem.is_invalid).count()
-    }
-}
-
-/// The name of an instance, or a hash of its key if that name is no label. The DNS ignores the case, so a
-/// key with capitals also gets a hash.
-fn label(instance: &Instance) -> String {
-    if is_label(instance.name()) && !instance.path().bytes().any(|byte| byte.is_ascii_uppercase()) {
-        instance.name().to_owned()
-    } else {
-        format!("{:016x}", xxh3_64(instance.path().as_bytes()))
     }
 }
 
@@ -114,6 +113,9 @@ mod tests {
             ("web.old/1", Some("10.0.0.5:80"), true, (1, 2, 2)),
             (&long, Some("10.0.0.5:80"), true, (1, 2, 3)),
             (&long[1..], Some("10.0.0.5:80"), false, (2, 3, 3)),
+            ("team/web/1", Some("10.0.0.6:80"), false, (3, 4, 3)),
+            ("web.team/1", None, false, (3, 4, 3)),
+            ("team/web/1", None, false, (2, 3, 3)),
             ("web/1", None, false, (2, 3, 2)),
             ("web/2", None, false, (2, 3, 2)),
             ("Web/1", None, false, (2, 2, 2)),

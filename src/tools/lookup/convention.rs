@@ -9,9 +9,11 @@
 //!
 //! No other key with a segment that begins with `_` has a meaning, because the v2 API hides such keys.
 
+use super::address::is_label;
 use crate::embed::v3::Keys;
 use std::fmt;
 use std::str::FromStr;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The name of the directory in which an announcer says why its instance is down.
 pub(crate) const DOWN: &str = "_down";
@@ -112,12 +114,30 @@ impl Prefix {
 }
 
 impl Instance {
-    pub(crate) fn path(&self) -> &str {
-        &self.0
-    }
-
     pub(crate) fn service(&self) -> &str {
         self.0.split_once('/').map_or(&self.0, |(service, _)| service)
+    }
+
+    /// The directories below the service that contain this instance, each with the name of the instance within it.
+    /// As in `SkyDNS`, `team/web/1` is `1` in `web.team`. The names have at most 62 characters, like those of services.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = (String, &str)> {
+        let service = (self.service().to_owned(), self.name());
+        let directories = std::iter::successors(Some(service), |(outer, name)| {
+            let (directory, name) = name.split_once('/')?;
+            Some((format!("{directory}.{outer}"), name))
+                .filter(|(full, _)| is_label(directory) && full.len() <= 62)
+        });
+        directories.skip(1)
+    }
+
+    /// The label of this instance in the DNS, where it has this name. That is a hash of its key if the name is no
+    /// label. The DNS ignores the case, so a key with capitals also gets a hash.
+    pub(crate) fn label(&self, name: &str) -> String {
+        if is_label(name) && !self.0.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            name.to_owned()
+        } else {
+            format!("{:016x}", xxh3_64(self.0.as_bytes()))
+        }
     }
 
     /// The name within the service. Empty for a key directly below the prefix.

@@ -10,4 +10,4 @@ mod omission;
 
 pub(super) use address::{Address, Host, is_label};
 pub(super) use convention::{DOWN, Entry, Instance, Prefix};
-pub(super) use omission::Omission;
+pub(super) use omission::{Omission, without_room};

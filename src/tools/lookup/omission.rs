@@ -15,6 +15,39 @@ pub(crate) enum Omission {
     Addresses,
     #[error("left out of the SRV records: there is no port")]
     Locations,
+    #[error(
+        "left out of the SRV records over UDP: the service has more instances than an answer of 8 KiB holds"
+    )]
+    NoRoom,
+}
+
+/// The room for records in the largest answer over UDP, in bytes. The rest is for the header and the question.
+const UDP_RECORD_BYTES: usize = 8192 - 128;
+
+/// The size of an SRV record without the name of its target, in bytes.
+const LOCATION_BYTES: usize = 18;
+
+/// The size of the default domain in a record, in bytes.
+const DOMAIN_BYTES: usize = "quorate.internal".len() + 2;
+
+/// Returns the instances of one service for which an answer over UDP has no room, with the default domain.
+pub(crate) fn without_room<'a>(
+    instances: impl Iterator<Item = (&'a Instance, &'a Address)>,
+) -> Vec<&'a Instance> {
+    let located = instances.filter(|(_, address)| address.port.is_some());
+    let mut located: Vec<_> =
+        located.map(|(instance, address)| (instance.label(instance.name()), instance, address)).collect();
+    located.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    let mut bytes = 0;
+    located.retain(|(label, instance, address)| {
+        bytes += LOCATION_BYTES
+            + match &address.host {
+                Host::Ip(_) => label.len() + instance.service().len() + 2 + DOMAIN_BYTES,
+                Host::Name(name) => name.len() + 2,
+            };
+        bytes > UDP_RECORD_BYTES
+    });
+    located.into_iter().map(|(_, instance, _)| instance).collect()
 }
 
 impl Omission {

@@ -2,12 +2,12 @@
 
 use crate::text::printable;
 use crate::tools::check::escaped;
-use crate::tools::lookup::{Address, Entry, Instance, Omission, Prefix};
+use crate::tools::lookup::{Address, Entry, Instance, Omission, Prefix, without_room};
 use crate::tools::table;
 use crate::transfer::point::show_time;
 use serde::Deserialize;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// An instance flaps if its key has gone this often. A restart or two are ordinary.
@@ -169,6 +169,14 @@ impl<'a> Report<'a> {
 
         let mut rows: Vec<_> = rows.into_iter().collect();
         rows.sort_by(|(one, _), (other, _)| one.service().cmp(other.service()));
+        for service in rows.chunk_by_mut(|(one, _), (other, _)| one.service() == other.service()) {
+            let addresses =
+                service.iter().filter_map(|(instance, row)| Some((instance, row.address.as_ref()?)));
+            let left_out: BTreeSet<Instance> = without_room(addresses).into_iter().cloned().collect();
+            for (_, row) in service.iter_mut().filter(|(instance, _)| left_out.contains(instance)) {
+                row.omission = row.omission.filter(|it| *it == Omission::Service).or(Some(Omission::NoRoom));
+            }
+        }
         Self { prefix, rows, history_begins_ms: history.map(|history| history.begins_ms) }
     }
 
