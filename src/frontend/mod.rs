@@ -40,6 +40,8 @@ pub(crate) use admin::status_document;
 pub(crate) use front::Front;
 pub use port::serve;
 pub use shared::access::jwt::Jwt;
+#[cfg(feature = "server")]
+pub(crate) use shared::access::passwords::hash_new as hash_password;
 pub use shared::config::{Apis, Browsers, EtcdVersion, Limits, Listeners, Logins, ServeConfig, Timeouts};
 pub use shared::diversion::Diversion;
 pub(crate) use shared::peer_urls::check as check_peer_urls;

@@ -15,17 +15,40 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// A connection, and the host that it comes from.
+/// The connections that share the limits of an address. Each user at an address can have its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Group {
+    network: IpAddr,
+    /// 0 without a login.
+    user: u32,
+}
+
+impl Group {
+    pub(crate) fn new(address: IpAddr) -> Self {
+        Self { network: crate::limits::network(address), user: 0 }
+    }
+
+    /// The group of a user at the same address.
+    pub(crate) fn of_user(self, name: &str) -> Self {
+        Self { user: xxhash_rust::xxh3::xxh3_64(name.as_bytes()) as u32 | 1, ..self }
+    }
+}
+
+/// A connection, and its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClientId {
-    network: IpAddr,
+    group: Group,
     connection: usize,
 }
 
 impl ClientId {
     /// `connection` must be unique among the open connections.
     pub(crate) fn new(address: IpAddr, connection: usize) -> Self {
-        Self { network: crate::limits::network(address), connection }
+        Self { group: Group::new(address), connection }
+    }
+
+    pub(crate) fn in_group(self, group: Group) -> Self {
+        Self { group, ..self }
     }
 }
 
@@ -51,7 +74,7 @@ type Pools = HashMap<Owner, Pool>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Owner {
     Connection(usize),
-    Network(IpAddr),
+    Group(Group),
     All,
 }
 
@@ -166,7 +189,7 @@ impl Budget {
     pub(crate) fn is_contended(&self, client: ClientId) -> bool {
         let pools = self.pools();
         let has_waiters = |owner| pools.get(&owner).is_some_and(|pool| !pool.queue.is_empty());
-        has_waiters(Owner::Network(client.network)) || has_waiters(Owner::All)
+        has_waiters(Owner::Group(client.group)) || has_waiters(Owner::All)
     }
 
     fn claims(&self, client: ClientId, amount: usize) -> [Claim; 3] {
@@ -175,7 +198,7 @@ impl Budget {
             |owner, limit: usize| Claim { owner, amount: amount.min(limit.min(address)).max(1), limit };
         [
             claim(Owner::Connection(client.connection), connection.max(1)),
-            claim(Owner::Network(client.network), address.max(1)),
+            claim(Owner::Group(client.group), address.max(1)),
             claim(Owner::All, all.max(1)),
         ]
     }

@@ -6,6 +6,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod http;
 pub(crate) mod local_addresses;
 pub(crate) mod named_listener;
+pub(crate) mod password;
 pub(crate) mod resolver;
 pub(crate) mod target_member;
 pub(crate) mod tcp;

@@ -4,7 +4,7 @@ use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
     archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, health, import, limit,
-    manual, member, recover, restore, status, swap, undo, utl, v2,
+    manual, member, recover, reset_password, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
 use super::{ctl, dns, follow, services};
@@ -66,6 +66,7 @@ const COMMANDS: &[Command] = &[
     tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
     tool::<limit::Args>("limit", "set prefix quotas and per-user rate limits"),
     tool::<recover::Args>("recover [DATA-DIR]", "recover from a permanent loss of quorum"),
+    tool::<reset_password::Args>("reset-password", "give root a new password"),
     Command {
         usage: "restore FILE [FLAGS]",
         summary: "create a member of a new cluster from a backup",

@@ -6,6 +6,7 @@
 use super::cli::failure::print_warning;
 use super::cli::flags::is_false;
 use super::cli::password;
+use crate::net::password::Password;
 use crate::net::tcp;
 use crate::text::user_input;
 use crate::tls::ClientFiles;
@@ -58,8 +59,10 @@ pub(super) const KEY: Setting = setting(&["key", "key-file"], "FILE", "Private k
 pub(super) const USER: Setting =
     setting(&["user", "username"], "NAME[:PASSWORD]", "The user, if authentication is enabled");
 pub(super) const PASSWORD: Setting = setting(&["password"], "PASSWORD", "The password, instead of a prompt");
+const PASSWORD_FILE: Setting =
+    setting(&["password-file"], "FILE", "A file with the password. It is read again when a login is refused");
 
-pub(super) const SETTINGS: [Setting; 6] = [ENDPOINTS, CA, CERT, KEY, USER, PASSWORD];
+pub(super) const SETTINGS: [Setting; 7] = [ENDPOINTS, CA, CERT, KEY, USER, PASSWORD, PASSWORD_FILE];
 
 /// The spellings of the v2 tool for a flag.
 pub(super) fn other_spellings(name: &str) -> &'static [&'static str] {
@@ -129,6 +132,24 @@ impl Given<'_> {
         user_input::endpoint_names(list)
             .map(|name| if name.contains("://") { name } else { format!("{scheme}{name}") })
             .collect()
+    }
+
+    /// The user and its password. `ask` is called if no setting has the password.
+    pub(super) fn login<E>(
+        self,
+        ask: impl FnOnce() -> Result<String, E>,
+        invalid: impl Fn(String) -> E,
+    ) -> Result<Option<(String, Password)>, E> {
+        if let Some(path) = self.get(&PASSWORD_FILE) {
+            let (user, given) =
+                (self.get(&USER).unwrap_or_default(), self.get(&PASSWORD).unwrap_or_default());
+            let password = password::of_file(&path, &user, &given).map_err(invalid)?;
+            return Ok(Some((user, password)));
+        }
+        let Some((user, password)) = self.user() else { return Ok(None) };
+        let password = password.map_or_else(ask, Ok)?;
+        password::check_login(&user, &password).map_err(invalid)?;
+        Ok(Some((user, password.into())))
     }
 
     /// The user, and its password unless that must be asked for.
@@ -260,10 +281,11 @@ impl ConnectionArgs {
             let mut builder = Client::builder()
                 .warn(print_warning)
                 .tls_files(files.map_err(|error| Error::InvalidConfig(error.to_string()))?);
-            if let Some((name, password)) = given.user().filter(|_| logs_in) {
-                let password = password.map_or_else(|| self.ask_for_password(), Ok)?;
-                password::check_login(&name, &password).map_err(Error::InvalidConfig)?;
-                builder = builder.credentials(name, password);
+            if logs_in
+                && let Some((name, password)) =
+                    given.login(|| self.ask_for_password(), Error::InvalidConfig)?
+            {
+                builder = builder.login(name, password);
             }
             builder.build(given.endpoints(&endpoints.join(",")))
         })

@@ -30,12 +30,14 @@ mod import;
 mod launchers;
 mod limit;
 mod listener;
+mod local_daemon;
 #[cfg(feature = "v3")]
 mod lookup;
 mod manual;
 mod member;
 mod recover;
 mod remote;
+mod reset_password;
 mod restore;
 #[cfg(feature = "v3")]
 mod services;

@@ -125,8 +125,13 @@ impl ClientBuilder {
 
     /// Sends these credentials with HTTP basic authentication.
     #[must_use]
-    pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.settings.credentials = Some((user.into(), password.into()));
+    pub fn credentials(self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.login(user.into(), password.into().into())
+    }
+
+    /// Like [`Self::credentials`], with a password that may change.
+    pub(crate) fn login(mut self, user: String, password: crate::net::password::Password) -> Self {
+        self.settings.credentials = Some((user, password));
         self
     }
 

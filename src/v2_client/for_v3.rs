@@ -2,6 +2,7 @@
 
 use super::builder::Client;
 use super::endpoints::Endpoints;
+use crate::net::password::Password;
 use crate::tls::ClientTls;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +29,10 @@ impl Client {
     }
 
     /// The user and the password, from the settings or else from an endpoint.
-    pub(crate) fn credentials(&self) -> Option<(String, String)> {
+    pub(crate) fn credentials(&self) -> Option<(String, Password)> {
         let settings = &self.transport.settings;
         let in_url = || crate::text::user_input::login(&settings.logins, &self.transport.endpoints.urls());
-        settings.credentials.clone().or_else(in_url)
+        settings.credentials.clone().or_else(|| in_url().map(|(name, password)| (name, password.into())))
     }
 
     pub(crate) fn tls(&self) -> &ClientTls {

@@ -195,17 +195,27 @@ impl Client {
         (path, query): (&str, &str),
         body: Bytes,
     ) -> Result<Result<reqwest::Response, super::EndpointError>, Error> {
-        let (request, url) = (self.raw_request(method, endpoint, path, query)?, parse_endpoint(endpoint)?);
-        let (request, expected) = self.transport.expect_bootstrap(request.body(body), &url);
-        Ok(match request.send().await {
-            Ok(response) => {
-                self.transport.endpoints.observe(&url, expected, response.headers()).map(|()| response)
-            }
-            Err(error) => {
-                let text = crate::tls::explain(&error).unwrap_or_else(|| crate::text::root_cause(&error));
-                Err(super::EndpointError { text, ..super::EndpointError::connection(endpoint, &url, &error) })
-            }
-        })
+        let attempt = || async {
+            let request = self.raw_request(method.clone(), endpoint, path, query)?;
+            let url = parse_endpoint(endpoint)?;
+            let (request, expected) = self.transport.expect_bootstrap(request.body(body.clone()), &url);
+            Ok(match request.send().await {
+                Ok(response) => {
+                    self.transport.endpoints.observe(&url, expected, response.headers()).map(|()| response)
+                }
+                Err(error) => {
+                    let text = crate::tls::explain(&error).unwrap_or_else(|| crate::text::root_cause(&error));
+                    Err(super::EndpointError {
+                        text,
+                        ..super::EndpointError::connection(endpoint, &url, &error)
+                    })
+                }
+            })
+        };
+        let status = |outcome: &Result<Result<reqwest::Response, _>, Error>| {
+            Some(outcome.as_ref().ok()?.as_ref().ok()?.status())
+        };
+        self.transport.with_each_password(attempt, status).await
     }
 
     /// Prepares a request to this endpoint, with the certificates and credentials of the client.

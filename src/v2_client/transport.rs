@@ -9,11 +9,12 @@ use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
 use crate::net::body::{self, BodyError};
 use crate::net::bootstrap::Expected;
+use crate::net::password::Password;
 use crate::net::resolver;
 use crate::net::target_member::{self, Addressee};
 use crate::tls::{ClientTls, log_warning};
 use bytes::Bytes;
-use reqwest::Url;
+use reqwest::{StatusCode, Url};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -46,7 +47,7 @@ pub(super) struct Settings {
     pub(super) total_timeout: Option<Duration>,
     pub(super) tls: ClientTls,
     /// User and password.
-    pub(super) credentials: Option<(String, String)>,
+    pub(super) credentials: Option<(String, Password)>,
     /// The given URLs that contain a user. All other places have them without it, so that no message shows a password.
     pub(super) logins: Vec<Url>,
     pub(super) trace: Option<Trace>,
@@ -312,7 +313,33 @@ impl Transport {
         self.send(endpoint, &request_url(endpoint, request), request, true).await
     }
 
+    /// Runs an attempt, and a second one if its login is refused and there is another password.
+    pub(super) async fn with_each_password<T, F: Future<Output = T>>(
+        &self,
+        attempt: impl Fn() -> F,
+        status: impl Fn(&T) -> Option<StatusCode>,
+    ) -> T {
+        let used = self.settings.credentials.as_ref().map(|(_, password)| (password, password.current()));
+        let first = attempt().await;
+        let is_refused = status(&first) == Some(StatusCode::UNAUTHORIZED);
+        if is_refused && used.is_some_and(|(password, text)| password.replace(&text)) {
+            return Box::pin(attempt()).await;
+        }
+        first
+    }
+
     async fn send(
+        &self,
+        base: &Url,
+        url: &Url,
+        request: &Request,
+        logs_in: bool,
+    ) -> Result<Result<HttpResponse, EndpointError>, Error> {
+        let attempt = || self.send_once(base, url, request, logs_in);
+        self.with_each_password(attempt, |outcome| Some(outcome.as_ref().ok()?.as_ref().ok()?.status)).await
+    }
+
+    async fn send_once(
         &self,
         base: &Url,
         url: &Url,
@@ -410,7 +437,7 @@ impl Transport {
             // reqwest moves the user and the password from a URL to a header.
             (Some(login), _) => client.request(method, with_login(url, Some(login))),
             (None, Some((user, password))) => {
-                client.request(method, url.clone()).basic_auth(user, Some(password))
+                client.request(method, url.clone()).basic_auth(user, Some(password.current()))
             }
             (None, None) => client.request(method, url.clone()),
         })

@@ -2,6 +2,7 @@
 
 use super::call::{Call, Kind, Responses, decode};
 use super::link::{Failure, Link};
+use crate::net::password::Password;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The errors after which a new token can help. The request has changed nothing.
 const STALE_LOGIN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
@@ -24,14 +25,14 @@ pub(crate) enum Credentials {
     None,
     Password {
         name: String,
-        password: String,
+        password: Password,
     },
     Token(String),
 }
 
 impl Credentials {
     pub(crate) fn password(name: &str, password: &str) -> Self {
-        Self::Password { name: name.to_owned(), password: password.to_owned() }
+        Self::Password { name: name.to_owned(), password: password.to_owned().into() }
     }
 }
 
@@ -89,11 +90,14 @@ impl Session {
             Credentials::None => return Ok(None),
             Credentials::Token(token) => token,
             Credentials::Password { name, password } => {
-                let request = pb::AuthenticateRequest { name, password };
-                match link
-                    .send(&Call::new("/etcdserverpb.Auth/Authenticate", Kind::Repeatable, &request), None)
-                    .await
+                let first = password.current();
+                let mut answer = authenticate(link, &name, first.clone()).await;
+                if matches!(&answer, Err(Failure::Sent(status)) if status.code() == Code::InvalidArgument)
+                    && password.replace(&first)
                 {
+                    answer = authenticate(link, &name, password.current()).await;
+                }
+                match answer {
                     Ok((response, _)) => {
                         decode::<pb::AuthenticateResponse>(response).map_err(Failure::Login)?.token
                     }
@@ -112,6 +116,11 @@ impl Session {
         token.set_sensitive(true);
         Ok(Some(token))
     }
+}
+
+async fn authenticate(link: &Link, name: &str, password: String) -> Result<Responses, Failure> {
+    let request = pb::AuthenticateRequest { name: name.to_owned(), password };
+    link.send(&Call::new("/etcdserverpb.Auth/Authenticate", Kind::Repeatable, &request), None).await
 }
 
 pub(crate) fn needs_login(status: &Status) -> bool {

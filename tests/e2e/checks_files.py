@@ -67,7 +67,7 @@ def readers(ctx, member):
 
 
 # These commands name only a directory that the product owns, or a key. The other `cert` commands write as `cert member` does.
-WITHOUT_NAMED_FILES = {"archive", "changes", "recover", "utl defrag", "cert", "v2 announce", "ctl announce"}
+WITHOUT_NAMED_FILES = {"archive", "changes", "recover", "reset-password", "utl defrag", "cert", "v2 announce", "ctl announce"}
 
 
 def expect_all_commands_covered(ctx, covered):

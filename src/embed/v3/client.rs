@@ -60,7 +60,7 @@ impl Client {
     /// Uses the endpoints and settings of a v2 client.
     pub(crate) fn remote(v2: v2_client::Client, follows_members: bool) -> Self {
         let (response, call) = v2.timeouts();
-        let credentials = v2.credentials().map(|(name, password)| Credentials::password(&name, &password));
+        let credentials = v2.credentials().map(|(name, password)| Credentials::Password { name, password });
         let settings = v3_client::Settings {
             tls: v2.tls().clone(),
             credentials: credentials.unwrap_or_default(),

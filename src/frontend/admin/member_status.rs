@@ -115,7 +115,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         alarm_advice: alarms.iter().map(|name| (*name, advice::of_alarm(name, heals))).collect(),
         alarms: alarms.into_iter().map(str::to_owned).collect(),
         mistakes: mistakes.into_iter().flatten().collect(),
-        notices: notices.collect(),
+        notices: notices.chain(app.passwords.failures()).collect(),
         secret: Some(app.config.secret_fingerprints.clone()),
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         self_healing: heals,

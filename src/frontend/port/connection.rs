@@ -86,10 +86,11 @@ pub(super) async fn serve(
         }
         (socket, _) => socket,
     };
+    let user_group = Arc::clone(&client.user_group);
     tokio::select! {
         biased;
         () = serve_requests((socket, client, tls), app, server, affinity) => {}
-        () = slot.lost() => tracing::debug!(%address, "closed a connection, because another client needed its slot"),
+        () = slot.lost_as(&user_group) => tracing::debug!(%address, "closed a connection, because another client needed its slot"),
     }
 }
 

@@ -6,15 +6,18 @@
 //! address with the most connections. It refuses new clients from an address that has the same number.
 //! So a host that has several addresses cannot lock out the others.
 //!
+//! A connection on which a user has logged in moves to a group for that user and address, which counts like an address
+//! of its own. So the programs of one machine cannot lock each other out either.
+//!
 //! One address, such as that of a proxy, may use all slots that nobody else needs. Beyond a configured
 //! limit, a new connection replaces an unused one of the same address.
 
-use crate::limits::network;
+use crate::member::shares::Group;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SetOnce, oneshot};
 use tokio::time::Instant;
 
 /// The slot of a connection. It is free again when this is dropped.
@@ -25,9 +28,9 @@ pub(super) struct Slot {
     lost: oneshot::Receiver<()>,
 }
 
-/// The network of a connection, whether the connection has sent something, and its number. Numbers are in the
+/// The group of a connection, whether the connection has sent something, and its number. Numbers are in the
 /// order of the age.
-type ConnectionId = (IpAddr, bool, u64);
+type ConnectionId = (Group, bool, u64);
 
 /// Why there is no slot for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,31 +59,31 @@ struct Taken {
     /// Dropping a value closes the connection.
     connections: BTreeMap<ConnectionId, oneshot::Sender<()>>,
     /// Connections that have not sent anything yet, by number.
-    unused: BTreeMap<u64, (IpAddr, Instant)>,
-    /// Number of connections of each network.
-    counts: HashMap<IpAddr, u32>,
-    by_count: BTreeSet<(u32, IpAddr)>,
+    unused: BTreeMap<u64, (Group, Instant)>,
+    /// Number of connections of each group.
+    counts: HashMap<Group, u32>,
+    by_count: BTreeSet<(u32, Group)>,
     next_number: u64,
 }
 
 impl Taken {
-    fn insert(&mut self, network: IpAddr) -> (ConnectionId, oneshot::Receiver<()>) {
+    fn insert(&mut self, group: Group) -> (ConnectionId, oneshot::Receiver<()>) {
         let (keep, lost) = oneshot::channel();
-        let id = (network, false, self.next_number);
+        let id = (group, false, self.next_number);
         self.next_number += 1;
         self.connections.insert(id, keep);
-        self.unused.insert(id.2, (network, Instant::now()));
-        self.set_count(network, self.count(network) + 1);
+        self.unused.insert(id.2, (group, Instant::now()));
+        self.set_count(group, self.count(group) + 1);
         (id, lost)
     }
 
     /// Returns whether the connection had a slot.
     fn remove(&mut self, id: ConnectionId) -> bool {
-        let (network, _, number) = id;
+        let (group, _, number) = id;
         let had_slot = self.connections.remove(&id).is_some();
         if had_slot {
             self.unused.remove(&number);
-            self.set_count(network, self.count(network) - 1);
+            self.set_count(group, self.count(group) - 1);
         }
         had_slot
     }
@@ -95,35 +98,45 @@ impl Taken {
         used
     }
 
-    fn count(&self, network: IpAddr) -> u32 {
-        self.counts.get(&network).copied().unwrap_or_default()
+    /// Returns the new id of a used connection that moves to another group.
+    fn move_to(&mut self, id: ConnectionId, group: Group) -> ConnectionId {
+        let moved = (group, id.1, id.2);
+        if let Some(keep) = self.connections.remove(&id) {
+            self.connections.insert(moved, keep);
+            self.set_count(id.0, self.count(id.0) - 1);
+            self.set_count(group, self.count(group) + 1);
+        }
+        moved
     }
 
-    fn set_count(&mut self, network: IpAddr, count: u32) {
-        let previous =
-            if count == 0 { self.counts.remove(&network) } else { self.counts.insert(network, count) };
+    fn count(&self, group: Group) -> u32 {
+        self.counts.get(&group).copied().unwrap_or_default()
+    }
+
+    fn set_count(&mut self, group: Group, count: u32) {
+        let previous = if count == 0 { self.counts.remove(&group) } else { self.counts.insert(group, count) };
         if let Some(previous) = previous {
-            self.by_count.remove(&(previous, network));
+            self.by_count.remove(&(previous, group));
         }
         if count > 0 {
-            self.by_count.insert((count, network));
+            self.by_count.insert((count, group));
         }
     }
 
-    /// The connection that has been unused for the longest time, of all networks or of one, if this was
+    /// The connection that has been unused for the longest time, of all groups or of one, if this was
     /// longer than `grace`.
-    fn oldest_unused(&self, network: Option<IpAddr>, grace: Duration) -> Option<ConnectionId> {
-        let number = match network {
+    fn oldest_unused(&self, group: Option<Group>, grace: Duration) -> Option<ConnectionId> {
+        let number = match group {
             None => *self.unused.keys().next()?,
-            Some(network) => self.connections.range((network, false, 0)..(network, true, 0)).next()?.0.2,
+            Some(group) => self.connections.range((group, false, 0)..(group, true, 0)).next()?.0.2,
         };
-        let (network, since) = self.unused[&number];
-        (since.elapsed() >= grace).then_some((network, false, number))
+        let (group, since) = self.unused[&number];
+        (since.elapsed() >= grace).then_some((group, false, number))
     }
 
-    /// The newest connection of the network with the most connections. `None` if `newcomer` would then have
-    /// more than this network.
-    fn newest_of_busiest(&self, newcomer: IpAddr) -> Option<ConnectionId> {
+    /// The newest connection of the group with the most connections. `None` if `newcomer` would then have
+    /// more than this group.
+    fn newest_of_busiest(&self, newcomer: Group) -> Option<ConnectionId> {
         let (count, busiest) = *self.by_count.last()?;
         let mut connections = self.connections.range((busiest, false, 0)..=(busiest, true, u64::MAX));
         let newest = *connections.next_back()?.0;
@@ -139,21 +152,21 @@ impl Slots {
 
     /// Returns a slot for a new connection from `address`, if necessary that of another one, which is closed.
     pub(super) fn take(self: &Arc<Self>, address: IpAddr) -> Result<Slot, Full> {
-        let network = network(address);
+        let group = Group::new(address);
         let mut taken = self.lock();
-        let replaced = if taken.count(network) >= self.max_per_address {
-            Some(taken.oldest_unused(Some(network), self.grace).ok_or(Full::Address)?)
+        let replaced = if taken.count(group) >= self.max_per_address {
+            Some(taken.oldest_unused(Some(group), self.grace).ok_or(Full::Address)?)
         } else if let Ok(permit) = self.free.try_acquire() {
             permit.forget(); // dropping the slot returns it
             None
         } else {
             let unused = taken.oldest_unused(None, self.grace);
-            Some(unused.or_else(|| taken.newest_of_busiest(network)).ok_or(Full::Server)?)
+            Some(unused.or_else(|| taken.newest_of_busiest(group)).ok_or(Full::Server)?)
         };
         if let Some(replaced) = replaced {
             taken.remove(replaced);
         }
-        let (id, lost) = taken.insert(network);
+        let (id, lost) = taken.insert(group);
         Ok(Slot { slots: Arc::clone(self), id, lost })
     }
 
@@ -187,6 +200,22 @@ impl Slot {
     /// Waits until the connection must be closed, because another one has its slot.
     pub(super) async fn lost(&mut self) {
         _ = (&mut self.lost).await;
+    }
+
+    /// Like [`Self::lost`], and moves the connection to the group of its user. Also returns if that group is full.
+    pub(super) async fn lost_as(&mut self, user_group: &SetOnce<Group>) {
+        let group = tokio::select! {
+            group = user_group.wait() => *group,
+            () = self.lost() => return,
+        };
+        let has_room = {
+            let mut taken = self.slots.lock();
+            self.id = taken.move_to(self.id, group);
+            taken.count(group) <= self.slots.max_per_address
+        };
+        if has_room {
+            self.lost().await;
+        }
     }
 }
 
@@ -249,6 +278,23 @@ mod tests {
         let slots = Arc::new(Slots::new(4, 1, Duration::from_secs(60)));
         let _unused = take(&slots, "10.0.0.1").unwrap();
         assert_eq!(take(&slots, "10.0.0.1").unwrap_err(), Full::Address);
+    }
+
+    #[tokio::test]
+    async fn a_user_cannot_lock_out_the_others_at_its_address() {
+        use futures_util::FutureExt as _;
+        let slots = Arc::new(Slots::new(4, 4, Duration::MAX));
+        let user = SetOnce::new_with(Some(Group::new([127, 0, 0, 1].into()).of_user("a")));
+        let mut leaked = Vec::new();
+        for _ in 0..4 {
+            let mut slot = used(&slots, "127.0.0.1").await;
+            assert_eq!(slot.lost_as(&user).now_or_never(), None);
+            leaked.push(slot);
+        }
+        let other = used(&slots, "127.0.0.1").await;
+        assert_eq!(leaked.iter_mut().map(is_lost).collect::<Vec<_>>(), [false, false, false, true]);
+        drop((leaked, other));
+        assert!(slots.lock().by_count.is_empty() && slots.taken() == 0);
     }
 
     #[tokio::test]

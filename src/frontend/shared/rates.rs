@@ -19,6 +19,9 @@ pub(crate) enum Cost {
     Login,
     /// The keys and values of a write.
     Bytes(usize),
+    /// Heartbeats have the same rates, but their own accounts, so that a batch job does not use them up.
+    Heartbeat,
+    HeartbeatBytes(usize),
 }
 
 impl Cost {
@@ -109,6 +112,8 @@ impl Rates {
             Cost::Request => (1, limit.per_second.into(), "requests"),
             Cost::Login => (1, limit.per_second.into(), "logins"),
             Cost::Bytes(bytes) => (bytes as u64, limit.bytes_per_second, "bytes"),
+            Cost::Heartbeat => (1, limit.per_second.into(), "heartbeats"),
+            Cost::HeartbeatBytes(bytes) => (bytes as u64, limit.bytes_per_second, "bytes of heartbeats"),
         };
         if amount == 0 || per_second == 0 {
             return None;

@@ -4,11 +4,12 @@ use super::access::credentials::Credentials;
 use super::affinity::Affinity;
 use super::back_off::BackOff;
 use super::client_memory::{ClientMemory, Waits};
-use crate::member::shares::ClientId;
+use crate::member::shares::{ClientId, Group};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
+use tokio::sync::SetOnce;
 
 /// The state of the server, which every connection observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +47,8 @@ pub(crate) struct Client {
     pub(crate) is_monitor: bool,
     /// The user to whom the certificate of the client belongs, if such a user exists.
     pub(crate) certified_user: Option<Arc<str>>,
+    /// The group of the first user who is known to send requests on this connection.
+    pub(crate) user_group: Arc<SetOnce<Group>>,
 }
 
 impl Client {
@@ -57,6 +60,7 @@ impl Client {
             uses_unix_socket: false,
             is_monitor: false,
             certified_user: None,
+            user_group: Arc::default(),
         }
     }
 }
@@ -158,6 +162,22 @@ impl ConnectionState {
     /// Identifies the connection in budgets.
     pub(crate) fn id(&self) -> ClientId {
         self.0.id
+    }
+
+    /// Like [`Self::id`], for what a connection keeps for a long time. It counts for its user, because all
+    /// programs of a machine may have one address.
+    pub(crate) fn user_id(&self) -> ClientId {
+        self.0.client.user_group.get().map_or(self.0.id, |group| self.0.id.in_group(*group))
+    }
+
+    /// Lets the connection count for a user, unless it has one.
+    pub(crate) fn assign(&self, user: impl FnOnce() -> Option<Arc<str>>) {
+        let Client { user_group, address, .. } = &self.0.client;
+        if !user_group.initialized()
+            && let Some(user) = user()
+        {
+            _ = user_group.set(Group::new(*address).of_user(&user));
+        }
     }
 
     /// See [`Client::certified_user`].

@@ -66,9 +66,14 @@ impl Call {
         (self.response_bytes_max() / 4 * 5).min(i32::MAX as usize)
     }
 
+    /// Counts a request for a key, or for a range that begins with it.
+    pub(super) fn count_key(&self, key: &[u8]) {
+        self.observed.key(key, || self.caller.known_user(&self.app));
+    }
+
     /// Counts memory that this call keeps for a long time.
     pub(super) fn reserve(&self, bytes: usize) -> Result<Reserved> {
-        self.app.client_memory.reserve(self.connection.id(), bytes).ok_or_else(error::too_many_requests)
+        self.app.client_memory.reserve(self.connection.user_id(), bytes).ok_or_else(error::too_many_requests)
     }
 
     /// See [`App::compute`].

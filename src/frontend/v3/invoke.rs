@@ -34,7 +34,12 @@ pub(super) async fn invoke(
 ) -> Result<Responses> {
     let call = begin(app, method, headers, connection, format).await?;
     let requests = if matches!(method.kind, CallType::BidiStream) {
-        at_rate(Arc::clone(app), call.caller.clone(), requests)
+        let cost = if method.path.ends_with("/LeaseKeepAlive") {
+            gate::Cost::Heartbeat
+        } else {
+            gate::Cost::Request
+        };
+        at_rate(Arc::clone(app), call.caller.clone(), cost, requests)
     } else {
         requests
     };
@@ -61,6 +66,7 @@ pub(super) async fn begin(
     format: Format,
 ) -> Result<Call> {
     let caller = Caller::of_v3(headers, connection);
+    connection.assign(|| caller.known_user(app));
     let observed = Arc::new(match format {
         Format::Typed => ObservedCall::only_logged(app, method.path, method.kind, caller.address()),
         _ => ObservedCall::begin(app, method.path, method.kind, caller.address()),
@@ -97,9 +103,9 @@ pub(super) async fn begin(
 }
 
 /// Delays the messages of a stream that exceed the rate of its user.
-fn at_rate(app: Arc<App>, caller: Caller, requests: Messages<Bytes>) -> Messages<Bytes> {
+fn at_rate(app: Arc<App>, caller: Caller, cost: gate::Cost, requests: Messages<Bytes>) -> Messages<Bytes> {
     let delayed = requests.and_then(move |request| {
-        let delay = gate::delay_flood(&app, &caller, gate::Cost::Request);
+        let delay = gate::delay_flood(&app, &caller, cost);
         async move {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;

@@ -2,6 +2,7 @@
 
 use super::failure::{BAD_ARGS, Failure};
 use super::surplus_input::has_more_lines;
+use crate::net::password::Password;
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal as _, Write};
 
@@ -36,6 +37,17 @@ pub(crate) fn check_login(user: &str, password: &str) -> Result<(), String> {
         ("", _) => Err("the login has a password, but no user".to_owned()),
         (_, "") => Err(format!("the login has no password for the user {user}")),
         _ => Ok(()),
+    }
+}
+
+/// Reads the file of `--password-file`. `user` and `given` are the other settings of the login.
+pub(crate) fn of_file(path: &str, user: &str, given: &str) -> Result<Password, String> {
+    if user.is_empty() {
+        Err("--password-file needs --user".to_owned())
+    } else if user.contains(':') || !given.is_empty() {
+        Err("the login has both a password and --password-file; remove one".to_owned())
+    } else {
+        Password::from_file(path.as_ref())
     }
 }
 

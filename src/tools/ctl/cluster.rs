@@ -90,7 +90,7 @@ impl Cluster {
         let builder =
             v2_client::Client::builder().tls(self.settings.tls.clone()).timeout(timeout).total_timeout(total);
         let builder = match &self.settings.login {
-            Credentials::Password { name, password } => builder.credentials(name, password),
+            Credentials::Password { name, password } => builder.login(name.clone(), password.clone()),
             Credentials::None | Credentials::Token(_) => builder,
         };
         builder

@@ -31,6 +31,7 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::bool(&["insecure-skip-tls-verify"], "Skip server certificate verification (insecure)"),
     Flag::text(&["user", "u"], "NAME:PASSWORD, or NAME to prompt for the password"),
     Flag::text(&["password"], "The password, if --user has only the name"),
+    Flag::text(&["password-file"], "A file with that password. It is read again when a login is refused"),
     Flag::text(&["auth-jwt-token"], "Send this token instead of logging in"),
     duration(&["command-timeout", "total-timeout"], "Timeout for a request, including the time to connect")
         .or("5s"),
@@ -161,6 +162,11 @@ fn tls(line: &Line) -> Result<ClientTls> {
 }
 
 fn login(line: &Line, endpoints: &[Url]) -> Result<Credentials> {
+    let (user, file) = (line.option("user"), line.option("password-file"));
+    if !file.is_empty() && line.option("auth-jwt-token").is_empty() {
+        let password = password::of_file(file, user, line.option("password")).map_err(Error::bad_args)?;
+        return Ok(Credentials::Password { name: user.to_owned(), password });
+    }
     let (name, password) = match (line.option("auth-jwt-token"), line.option("user"), line.option("password"))
     {
         ("", "", password) => match user_input::login(endpoints, endpoints) {
@@ -179,7 +185,7 @@ fn login(line: &Line, endpoints: &[Url]) -> Result<Credentials> {
         return Ok(Credentials::None);
     }
     password::check_login(&name, &password).map_err(Error::bad_args)?;
-    Ok(Credentials::Password { name, password })
+    Ok(Credentials::Password { name, password: password.into() })
 }
 
 /// Returns the endpoints in DNS, or else those of the user, or else a default one.

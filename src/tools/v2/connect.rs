@@ -168,10 +168,9 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
         // A forged record could name any host that has a certificate for its own name.
         builder = builder.server_name(domain.trim_end_matches('.'));
     }
-    if let Some((user, password)) = given.user() {
-        let password = password.map_or_else(|| password::ask("Password: "), Ok)?;
-        password::check_login(&user, &password).map_err(|error| Failure::error(BAD_ARGS, error))?;
-        builder = builder.credentials(user, password);
+    let login = given.login(|| password::ask("Password: "), |error| Failure::error(BAD_ARGS, error))?;
+    if let Some((user, password)) = login {
+        builder = builder.login(user, password);
     }
     if globals.bool("debug") {
         builder = builder.trace(print_curl);

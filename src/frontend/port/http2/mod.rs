@@ -142,7 +142,7 @@ async fn serve_streams(
             must_close.store(true, Ordering::Relaxed);
             return reply.send_reset(h2::Reason::REFUSED_STREAM);
         }
-        let stream = OpenStream::new(&streams, app, &request, is_grpc, placement);
+        let stream = OpenStream::new(&streams, (app, state), &request, is_grpc, placement);
         start_call(app, state, &spawner, stream, request, reply);
     };
     let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { streams_max(&app.config) };
@@ -318,7 +318,7 @@ struct OpenStream {
 impl OpenStream {
     fn new(
         streams: &Arc<Streams>,
-        app: &App,
+        (app, state): (&App, &ConnectionState),
         request: &Request<RecvStream>,
         is_grpc: bool,
         placement: &Placement<'_>,
@@ -331,7 +331,7 @@ impl OpenStream {
         let reserved = if is_free {
             None
         } else {
-            app.client_memory.reserve(streams.unsent.client, STREAM_BYTES + head_bytes)
+            app.client_memory.reserve(state.user_id(), STREAM_BYTES + head_bytes)
         };
         let is_admitted = is_free || reserved.is_some();
         Self { streams: Arc::clone(streams), is_grpc, is_short, is_admitted, _reserved: reserved }

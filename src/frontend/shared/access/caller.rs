@@ -118,6 +118,9 @@ impl Caller {
 
     /// The user, if its credentials are known to be right.
     pub(crate) fn known_user(&self, app: &App) -> Option<Arc<str>> {
+        if self.token.is_none() && self.credentials.is_none() && self.certified_user.is_none() {
+            return None;
+        }
         self.known_permit(app, &app.member.summary().auth)?.user
     }
 

@@ -44,6 +44,7 @@
 
 mod caller;
 pub(crate) mod credentials;
+mod failures;
 #[cfg_attr(not(feature = "server"), path = "jwt/absent.rs")]
 pub(crate) mod jwt;
 pub(crate) mod passwords;

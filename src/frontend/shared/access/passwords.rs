@@ -17,6 +17,7 @@
 //! No limit holds for a user on all networks, because it would let anybody lock that user out. A wrong password is
 //! remembered too, and counts only once. So a client with an old password does not affect others at its address.
 
+use super::failures::Failures;
 use super::tries::{Mac, Source, Tries};
 use crate::auth::Auth;
 use crate::member::shares::{Budget, ClientId, Limits, Share};
@@ -40,6 +41,7 @@ const KNOWN_MAX: usize = 50_000;
 pub(crate) struct Passwords {
     key: hmac::Key,
     shared: Arc<Shared>,
+    failures: Mutex<Failures>,
     /// Lets one request of each network wait for `thread`.
     networks: Arc<Budget>,
     /// Locked while the thread has a job. Its waiters are served in order.
@@ -132,6 +134,7 @@ impl Passwords {
         Self {
             key,
             shared: Arc::default(),
+            failures: Mutex::default(),
             networks,
             thread: Arc::default(),
             jobs: OnceLock::new(),
@@ -157,6 +160,22 @@ impl Passwords {
     /// Returns whether a password is correct, or `None` if too many of this network were wrong. For an
     /// unknown user, the answer takes the same time.
     pub(crate) async fn verify(&self, login: Login<'_>, client: IpAddr) -> Option<bool> {
+        let answer = self.compare(login, client).await;
+        if answer == Some(false)
+            && let Some(line) =
+                lock(&self.failures).add(login.hash.map(|_| login.user), client, Instant::now())
+        {
+            tracing::warn!("{line}");
+        }
+        answer
+    }
+
+    /// Describes the logins that have failed in the last minute.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        lock(&self.failures).recent(Instant::now())
+    }
+
+    async fn compare(&self, login: Login<'_>, client: IpAddr) -> Option<bool> {
         // Stored data and imports can contain the hash of the empty password.
         if login.password.is_empty() {
             return Some(false);
@@ -264,6 +283,13 @@ fn hash(password: &str) -> Option<String> {
             None
         }
     }
+}
+
+/// Like [`hash`], for a command. Refuses a password that could not log in.
+#[cfg(feature = "server")]
+pub(crate) fn hash_new(password: &str) -> Result<String, String> {
+    crate::auth::check_password(password).map_err(|error| error.to_string())?;
+    hash(password).ok_or_else(|| "cannot hash the password".to_owned())
 }
 
 fn is_correct(password: &str, hash: &str) -> bool {

@@ -36,6 +36,9 @@ fn refusal(error: OverRate) -> BoxFuture<'static, OverRate> {
 
 /// A request does not count if its password must be verified first. That has its own limits.
 fn spend(app: &App, caller: &Caller, cost: Cost, waits: bool) -> Option<(Duration, OverRate)> {
+    if matches!(cost, Cost::Bytes(0)) {
+        return None;
+    }
     let summary = app.member.summary_with_rates().filter(|summary| summary.auth.enabled)?;
     let user = caller.known_permit(app, &summary.auth)?.user?;
     app.rates.spend(user, &summary.limits.users, cost, waits)

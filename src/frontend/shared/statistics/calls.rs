@@ -66,12 +66,12 @@ impl ObservedCall {
     }
 
     /// Counts a request for a key, or for a range that begins with it.
-    pub(crate) fn key(&self, key: &[u8]) {
+    pub(crate) fn key(&self, key: &[u8], user: impl FnOnce() -> Option<Arc<str>>) {
         if self.counters.is_none() {
             _ = self.unlisted.set(RunningRequest::new("", key, self.started));
             return;
         }
-        self.activity.count(self.client, key, Instant::now());
+        self.activity.count(self.client, user, key, Instant::now());
         if let Some(number) = self.number {
             self.activity.name_call(number, key);
         }

@@ -15,6 +15,8 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::{Operation, RequestKind};
 use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency};
+use crate::replica::is_renewal;
+use crate::store::HEARTBEAT_BYTES_MAX;
 use crate::store::{Command, ErrorCode};
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -65,12 +67,9 @@ pub(super) async fn serve(
     app.counters.count_request(kind);
     let key = parsed.key();
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
-    app.activity.count(connection.client_address(), key.as_bytes(), started);
-    let too_many_bytes = || match &parsed {
-        KeysRequest::Write { command, .. } => gate::refuse_flood(app, caller, cost(command)),
-        _ => None,
-    };
-    if let Some(refusal) = gate::refuse_flood(app, caller, gate::Cost::Request).or_else(too_many_bytes) {
+    connection.assign(|| caller.known_user(app));
+    app.activity.count(connection.client_address(), || caller.known_user(app), key.as_bytes(), started);
+    if let Some(refusal) = costs(&parsed).into_iter().find_map(|cost| gate::refuse_flood(app, caller, cost)) {
         let response = reply::over_rate(&refusal.await);
         app.counters.count_response(kind, response.status(), None);
         return response;
@@ -101,6 +100,19 @@ pub(super) async fn serve(
     };
     app.counters.count_response(kind, response.status(), (!is_watch).then(|| started.elapsed()));
     response
+}
+
+/// What a request counts towards the rate of requests, and towards the rate of bytes.
+fn costs(request: &KeysRequest) -> [gate::Cost; 2] {
+    let KeysRequest::Write { command, .. } = request else {
+        return [gate::Cost::Request, gate::Cost::Bytes(0)];
+    };
+    match cost(command) {
+        gate::Cost::Bytes(bytes) if bytes <= HEARTBEAT_BYTES_MAX && is_renewal(command) => {
+            [gate::Cost::Heartbeat, gate::Cost::HeartbeatBytes(bytes)]
+        }
+        cost => [gate::Cost::Request, cost],
+    }
 }
 
 fn cost(command: &Command) -> gate::Cost {

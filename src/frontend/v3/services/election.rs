@@ -52,7 +52,7 @@ fn queue_key(leader: Option<pb::LeaderKey>) -> Result<QueueKey> {
 }
 
 async fn change(call: &Call, queued: &QueueKey, op: Op) -> Result<Applied> {
-    call.observed.key(&queued.key);
+    call.count_key(&queued.key);
     let is_allowed = |permit: &Permit| {
         permit.allows_range(Access::Read, &queued.key, b"")
             && permit.allows_range(Access::Write, &queued.key, b"")

@@ -74,7 +74,7 @@ impl KeepAlives {
         let unanswered = self.queue.unanswered();
         let blocks = unanswered / BLOCK;
         if blocks > self.reserved.len() && unanswered < UNANSWERED_MAX {
-            let (memory, client) = (&self.call.app.client_memory, self.call.connection.id());
+            let (memory, client) = (&self.call.app.client_memory, self.call.connection.user_id());
             self.reserved.extend(memory.try_reserve(client, BLOCK * RENEWAL_BYTES));
         } else if blocks * 4 < self.reserved.len() {
             self.reserved.truncate(blocks);

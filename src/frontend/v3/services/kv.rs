@@ -28,7 +28,7 @@ pub(crate) const SMALL_TXN_OPS: usize = 16;
 
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encoded> {
     let (mut responder, keys_only) = (Responder::new(&call), request.keys_only);
-    call.observed.key(&request.key);
+    call.count_key(&request.key);
     loop {
         let (view, range) = begin_range(&call, &request).await?;
         let attempt = responder.attempt(range.is_cheap(), move |call, stop| {
@@ -44,7 +44,7 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encod
 }
 
 pub(crate) async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Messages<Encoded>> {
-    call.observed.key(&request.key);
+    call.count_key(&request.key);
     let (view, range) = begin_range(&call, &request).await?;
     let (replaced, read) = (view.store.replaced_bytes(), move |stop: &_| {
         view.store.range_until(&range, stop).map_err(error::of_store)
@@ -106,7 +106,7 @@ impl Abort for UnsentPairs {
 pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<Encoded> {
     let command = Command::Txn(Txn::of(Op::Put(validate::put(&request)?)));
     validate::write_size(&request, &call.app.config)?;
-    call.observed.key(&request.key);
+    call.count_key(&request.key);
     let applied = call.write(command, &|permit| may_put(permit, &request)).await?;
     let [OpResult::Put { previous, .. }] = &applied.txn.results[..] else { return Err(render::mismatch()) };
     let prev_kv = previous.as_ref().filter(|_| request.prev_kv).map(render::pair);
@@ -120,7 +120,7 @@ pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<Encoded> 
 pub(crate) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result<Encoded> {
     let keys = validate::keys(&request.key, &request.range_end)?;
     validate::write_size(&request, &call.app.config)?;
-    call.observed.key(&request.key);
+    call.count_key(&request.key);
     let is_allowed = |permit: &Permit| may_delete(permit, &request);
     let returned = Vec::from_iter(request.prev_kv.then(|| Returned::of_delete(keys.clone())));
     let responder = expected_response::prepare(&call, returned, &is_allowed).await?;
@@ -145,7 +145,7 @@ pub(crate) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Encoded> 
     let txn = validate::txn(&request, call.app.config.limits.max_txn_ops)?;
     let ops = validate::total_ops(&request);
     let _memory = (ops > SMALL_TXN_OPS).then(|| call.reserve(ops * OP_BYTES)).transpose()?;
-    call.observed.key(first_key(&request));
+    call.count_key(first_key(&request));
     if txn.is_read_only() { read_txn(call, request, txn).await } else { write_txn(call, request, txn).await }
 }
 

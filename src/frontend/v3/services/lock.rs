@@ -18,7 +18,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
 pub(crate) async fn unlock(call: Call, request: pb::UnlockRequest) -> Result<pb::UnlockResponse> {
     let command = Command::Txn(Txn::of(Op::Delete(validate::keys(&request.key, &Bytes::new())?)));
     validate::write_size(&request, &call.app.config)?;
-    call.observed.key(&request.key);
+    call.count_key(&request.key);
     let applied =
         call.write(command, &|permit| permit.allows_range(Access::Write, &request.key, b"")).await?;
     Ok(pb::UnlockResponse { header: call.header(applied.revision) })

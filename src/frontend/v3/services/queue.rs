@@ -101,7 +101,7 @@ impl Queue {
         read: impl FnOnce(&Order) -> T + Send + 'static,
     ) -> Result<T> {
         let (order, view) = (Arc::clone(&self.order), Arc::clone(view));
-        let (memory, client) = (Arc::clone(&call.app.client_memory), call.connection.id());
+        let (memory, client) = (Arc::clone(&call.app.client_memory), call.connection.user_id());
         let reserve = move |bytes| memory.try_reserve(client, bytes);
         call.compute(Work::Long, move |_| Ok(order.read(&view.store, reserve, read))).await
     }
@@ -114,7 +114,7 @@ impl Queue {
         mut lease: i64,
         value: Option<Bytes>,
     ) -> Result<(QueueKey, i64)> {
-        call.observed.key(self.keys.start());
+        call.count_key(self.keys.start());
         if lease == 0 {
             lease = lease::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }

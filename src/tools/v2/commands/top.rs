@@ -40,6 +40,8 @@ struct Activity {
     watchers: u64,
     running: Vec<Running>,
     clients: Vec<Busy>,
+    #[serde(default)]
+    users: Vec<Busy>,
     keys: Vec<Busy>,
 }
 
@@ -113,7 +115,7 @@ async fn ask(client: &Client, member: &Member, ways: &[Way]) -> Result<Activity,
 fn render(members: &[Member], activities: &[Result<Activity, String>]) -> String {
     let mut out = String::from("REQUESTS/S  RUNNING  WATCHERS  CONNECTIONS  MEMBER\n");
     let mut running = Vec::new();
-    let (mut clients, mut keys) = (BTreeMap::new(), BTreeMap::new());
+    let [mut clients, mut users, mut keys] = [const { BTreeMap::new() }; 3];
     for (member, activity) in members.iter().zip(activities) {
         let name = printable(if member.name.is_empty() { &member.id } else { &member.name });
         let _ = match activity {
@@ -127,7 +129,9 @@ fn render(members: &[Member], activities: &[Result<Activity, String>]) -> String
         };
         let Ok(activity) = activity else { continue };
         running.extend(activity.running.iter().map(|request| (request, name.clone())));
-        for (sums, busy) in [(&mut clients, &activity.clients), (&mut keys, &activity.keys)] {
+        for (sums, busy) in
+            [(&mut clients, &activity.clients), (&mut users, &activity.users), (&mut keys, &activity.keys)]
+        {
             for Busy { name, requests } in busy {
                 *sums.entry(name.as_str()).or_insert(0.0) += *requests as f64 / activity.seconds.max(1.0);
             }
@@ -142,6 +146,9 @@ fn render(members: &[Member], activities: &[Result<Activity, String>]) -> String
         let _ = writeln!(out, "{seconds:>10.3}  {} (from {client} to {member})", printable(request));
     }
     push_busiest(&mut out, "CLIENT", clients);
+    if !users.is_empty() {
+        push_busiest(&mut out, "USER", users);
+    }
     push_busiest(&mut out, "KEY", keys);
     out
 }
@@ -167,6 +174,7 @@ fn the_requests_of_all_members_are_added() {
         watchers: 1,
         running: vec![Running { client: "10.0.0.9".into(), request: "PUT /a\n".into(), milliseconds: 1500 }],
         clients: vec![busy("10.0.0.9", requests)],
+        users: Vec::new(),
         keys: vec![busy("/a", 10), busy("/b", requests - 10)],
     };
     let activities = [Ok(activity(100)), Ok(activity(50)), Err("timeout".to_owned())];

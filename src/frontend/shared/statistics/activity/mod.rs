@@ -28,11 +28,12 @@ const SAMPLE: u64 = 16;
 /// Maximum number of log lines in a minute about slow calls.
 const SLOW_LINES_PER_MINUTE: u32 = 10;
 
-/// The clients and keys with the most requests.
+/// The clients, users and keys with the most requests.
 #[derive(Clone, Debug, Default)]
 struct Tables {
     requests: u64,
     clients: Frequent,
+    users: Frequent,
     keys: Frequent,
 }
 
@@ -84,17 +85,26 @@ impl Default for Activity {
 }
 
 impl Activity {
-    /// Counts a request for a key.
-    pub(crate) fn count(&self, client: IpAddr, key: &[u8], now: Instant) {
+    /// Counts a request for a key. `user` is only called for the requests in the sample.
+    pub(crate) fn count(
+        &self,
+        client: IpAddr,
+        user: impl FnOnce() -> Option<Arc<str>>,
+        key: &[u8],
+        now: Instant,
+    ) {
         let number = self.seen.fetch_add(1, Ordering::Relaxed);
         let weight = match number {
             0..ALL_COUNTED => 1,
             _ if is_in_sample(number) => SAMPLE,
             _ => return,
         };
-        let windows = self.windows_at(now);
+        let (windows, user) = (self.windows_at(now), user());
         let mut tables = windows.current.tables.lock(number);
         tables.requests += weight;
+        if let Some(user) = user {
+            tables.users.add(user.as_bytes(), weight);
+        }
         match client.to_canonical() {
             IpAddr::V4(address) => tables.clients.add(&address.octets(), weight),
             IpAddr::V6(address) => tables.clients.add(&address.octets(), weight),
@@ -171,7 +181,7 @@ mod tests {
         let keys: Vec<_> = (0..16).map(|at| format!("/k{at}").into_bytes()).collect();
         let (requests, now) = (160_000, Instant::now());
         for turn in 0..requests {
-            activity.count([10, 0, 0, 1].into(), &keys[turn % keys.len()], now);
+            activity.count([10, 0, 0, 1].into(), || None, &keys[turn % keys.len()], now);
         }
         let windows = activity.windows_at(now);
         let mut sums: HashMap<Vec<u8>, u64> = HashMap::new();

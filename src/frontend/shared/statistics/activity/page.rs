@@ -29,6 +29,8 @@ pub(crate) struct Page {
     /// The requests that are running, the oldest first, without watches.
     running: Vec<Running>,
     clients: Vec<Busy>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    users: Vec<Busy>,
     keys: Vec<Busy>,
 }
 
@@ -39,7 +41,7 @@ struct Running {
     milliseconds: u64,
 }
 
-/// A client or a key.
+/// A client, a user or a key.
 #[derive(Debug, Serialize)]
 struct Busy {
     name: String,
@@ -57,6 +59,7 @@ impl Activity {
         }
         let requests = shown.iter().map(|tables| tables.requests).sum();
         let clients = busiest(shown.iter().flat_map(|tables| tables.clients.iter()), address);
+        let users = busiest(shown.iter().flat_map(|tables| tables.users.iter()), shown_key);
         let keys = busiest(shown.iter().flat_map(|tables| tables.keys.iter()), shown_key);
         let seconds = now.saturating_duration_since(started).as_secs_f64();
         Page {
@@ -67,6 +70,7 @@ impl Activity {
             watchers: 0,
             running: self.running(),
             clients,
+            users,
             keys,
         }
     }
@@ -129,7 +133,7 @@ mod tests {
         for (client, key, times) in
             [([10, 0, 0, 1], "/a", 3), ([10, 0, 0, 2], &token, 5), ([10, 0, 0, 1], "/b", 4)]
         {
-            (0..times).for_each(|_| activity.count(client.into(), key.as_bytes(), now));
+            (0..times).for_each(|_| activity.count(client.into(), || None, key.as_bytes(), now));
         }
         let page = activity.page("m1".to_owned());
         assert_eq!(page.requests, 12);

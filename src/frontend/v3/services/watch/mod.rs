@@ -222,7 +222,7 @@ impl Session {
         // Copies, because slices would keep the whole buffer of the request.
         let key = Bytes::copy_from_slice(if request.key.is_empty() { b"\0" } else { &request.key });
         let range_end = Bytes::copy_from_slice(&request.range_end);
-        self.call.observed.key(&key);
+        self.call.count_key(&key);
         let is_allowed = |permit: &Permit| permit.allows_range(Access::Read, &key, &range_end);
         let (view, permit) = self.call.read(Consistency::Local, &is_allowed).await?;
         let (is_single, key_bytes) = (range_end.is_empty(), 2 * key.len() + range_end.len());
