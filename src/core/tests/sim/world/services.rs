@@ -10,7 +10,7 @@ use crate::excuses::Excuse;
 use crate::member::Member;
 use bytes::Bytes;
 use quorate_core::replica::{Failure, Input, LowSpace, Participation, Reply, State, Token};
-use quorate_core::store::{Action, ClusterTime, Command, Key, Outcome, v3};
+use quorate_core::store::{Action, ClusterTime, Command, Compare, Key, Outcome, v3};
 use rand::RngExt as _;
 
 const TTL_MS: u64 = 3_000;
@@ -32,6 +32,30 @@ enum Heartbeat {
     Set,
     Refresh,
     KeepAlive,
+    /// A set with a new value each time.
+    Timestamp,
+    /// In turn, a write that needs the key to exist, and one that needs its value.
+    Conditional,
+}
+
+impl Heartbeat {
+    /// The write of the v2 API. Each has another `ttl`.
+    fn command(self, key: Key, ttl_ms: u64, renews: bool) -> Command {
+        let value = match self {
+            Self::Timestamp => format!("{ttl_ms:08}").into(),
+            Self::Conditional => "up".into(),
+            _ => Bytes::new(),
+        };
+        let (ttl, refresh) = (Some(ttl_ms), renews && matches!(self, Self::Refresh));
+        match self {
+            Self::Conditional if renews && ttl_ms % 12 < 6 => Command::Update { key, value, ttl, refresh },
+            Self::Conditional if renews => {
+                let compare = Compare { prev_value: value.clone(), prev_index: 0 };
+                Command::CompareAndSwap { key, compare, value, ttl, refresh }
+            }
+            _ => Command::Set { key, value, dir: false, ttl, refresh },
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -56,7 +80,7 @@ impl Service {
     fn deadline_in(&self, state: &State) -> Option<ClusterTime> {
         match self.heartbeat {
             Heartbeat::KeepAlive => Some(state.store.lease(self.number.cast_signed())?.deadline),
-            Heartbeat::Set | Heartbeat::Refresh => state.store.get(&self.key()).ok()?.deadline(),
+            _ => state.store.get(&self.key()).ok()?.deadline(),
         }
     }
 }
@@ -81,11 +105,16 @@ impl World {
             deadline: None,
             fault: None,
         };
-        self.services.all = [Heartbeat::Set, Heartbeat::Refresh, Heartbeat::KeepAlive]
-            .repeat(2)
-            .into_iter()
-            .map(service)
-            .collect();
+        self.services.all = [
+            Heartbeat::Set,
+            Heartbeat::Refresh,
+            Heartbeat::KeepAlive,
+            Heartbeat::Timestamp,
+            Heartbeat::Conditional,
+            Heartbeat::KeepAlive,
+        ]
+        .map(service)
+        .into();
     }
 
     /// Call in each step, before the members flush.
@@ -122,8 +151,7 @@ impl World {
             }
             heartbeat => {
                 self.invariants.ttl.requested(key.clone(), ttl);
-                let refresh = renews && matches!(heartbeat, Heartbeat::Refresh);
-                let command = Command::Set { key, value: Bytes::new(), dir: false, ttl: Some(ttl), refresh };
+                let command = heartbeat.command(key, ttl, renews);
                 Input::Write { token, command }
             }
         };
