@@ -224,7 +224,10 @@ async fn a_member_that_has_lost_its_data_names_the_calls_that_replace_it() {
     let error =
         wait_for("the end of the member", Server::start(config).await.unwrap().ended()).await.unwrap_err();
     assert_eq!(error.cause(), StopCause::LostData);
-    assert!(error.to_string().contains("remove the member with `Client::remove_member`"), "{error}");
+    assert!(
+        error.to_string().contains("If its data is lost, remove it with `Client::remove_member`"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

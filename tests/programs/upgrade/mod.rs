@@ -42,7 +42,9 @@ fn recorded() -> PathBuf {
 fn tar(arguments: &[&str], archive: &Path, dir: &Path) {
     let mut command = Command::new("tar");
     command.args(arguments).arg("--file").arg(archive).arg("--directory").arg(dir);
-    let status = command.args((arguments[0] == "--create").then_some("data")).status().unwrap();
+    let recorded = ["data", sizes::BACKUP_FILE, sizes::TOKEN_FILE].into_iter();
+    let recorded = recorded.filter(|name| arguments[0] == "--create" && dir.join(name).exists());
+    let status = command.args(recorded).status().unwrap();
     assert!(status.success(), "tar {arguments:?}");
 }
 

@@ -7,7 +7,8 @@ use crate::support::single::{Product, Single};
 use crate::support::wait::wait_until;
 
 /// Has the flag with the token.
-const TOKEN_FILE: &str = "token";
+pub(super) const TOKEN_FILE: &str = "token";
+pub(super) const BACKUP_FILE: &str = "healing-backup.gz";
 
 fn healing(member: &Single) -> serde_json::Value {
     member.connect().get("/v2/healing").unwrap().json()
@@ -27,7 +28,7 @@ fn record() {
     let members = member.connect().get("/v2/members").unwrap().json();
     let added = members["members"].as_array().unwrap().iter().find(|it| it["name"] == "").unwrap();
     run(&format!("ctl member remove {}", added["id"].as_str().unwrap()));
-    run("backup --out backup.gz");
+    run(&format!("backup --out {BACKUP_FILE}"));
     std::fs::write(dir.join(TOKEN_FILE), token).unwrap();
     member.process.kill();
     let file = recorded().join(concat!("sizes/", env!("CARGO_PKG_VERSION"), ".tar.gz"));
@@ -49,7 +50,7 @@ fn the_size_outlasts_a_removal_and_the_settings_a_restore() {
 
         let restore = format!(
             "restore {} -data-dir {}",
-            files.path().join("backup.gz").display(),
+            files.path().join(BACKUP_FILE).display(),
             member.data_dir.file_name().unwrap().display()
         );
         let restored =

@@ -115,12 +115,12 @@ pub(super) fn host_name() -> String {
 #[test]
 fn the_own_entry_is_found_by_name_by_address_or_by_the_last_start() {
     for (hosts, name, host_name, last, expected) in [
-        ("127.0.0.1 192.0.2.2", Some("n1"), "n1", "", Ok(Some("n1"))),
-        ("127.0.0.1 192.0.2.2", Some("other"), "other", "", Ok(Some("n0"))),
-        ("127.0.0.1 192.0.2.2", None, "n1", "192.0.2.2", Ok(Some("n0"))),
-        ("192.0.2.1 192.0.2.2", None, "n1", "192.0.2.1", Ok(Some("n1"))),
-        ("192.0.2.1 192.0.2.2", None, "other", "192.0.2.1", Ok(Some("n0"))),
-        ("192.0.2.1 192.0.2.2", None, "other", "192.0.2.3", Ok(None)),
+        ("127.0.0.1 203.0.113.72", Some("n1"), "n1", "", Ok(Some("n1"))),
+        ("127.0.0.1 203.0.113.72", Some("other"), "other", "", Ok(Some("n0"))),
+        ("127.0.0.1 203.0.113.72", None, "n1", "203.0.113.72", Ok(Some("n0"))),
+        ("203.0.113.71 203.0.113.72", None, "n1", "203.0.113.71", Ok(Some("n1"))),
+        ("203.0.113.71 203.0.113.72", None, "other", "203.0.113.71", Ok(Some("n0"))),
+        ("203.0.113.71 203.0.113.72", None, "other", "203.0.113.73", Ok(None)),
         ("127.0.0.1 127.0.0.2", None, "other", "", Err(())),
     ] {
         let entry =

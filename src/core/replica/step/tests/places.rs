@@ -22,6 +22,7 @@ fn with_stopped_standby() -> Net {
     let settings = HealingSettings { is_on: Some(true), members_max: Some(4), ..HealingSettings::default() };
     net.change(1, MemberChange::Configure { id: 1, settings, only_if_unset: false }).unwrap();
     net.change(1, join(STANDBY)).unwrap();
+    net.newest.insert(STANDBY, COMMAND_VERSION);
     net.join(STANDBY);
     net.run(20);
     let description = Description { presence: Presence::Stopping.into(), ..Description::default() };
@@ -70,6 +71,11 @@ fn a_standby_gets_the_vote_of_a_removed_member_since_version_9() {
         net.newest.insert(STANDBY, version);
         net.join(STANDBY);
         net.run(20);
+        net.step(
+            STANDBY,
+            Input::Announce { token: Token(1), name: "standby".to_owned(), client_urls: vec![] },
+        );
+        net.run(2);
         let description = Description { presence: Presence::Running.into(), ..Description::default() };
         net.change(STANDBY, MemberChange::Describe { id: STANDBY, description }).unwrap();
 
