@@ -3,7 +3,7 @@
 
 use super::config::Config;
 use super::error::StartError;
-use super::fleet::agent::SharedMachine;
+use super::fleet::shared_machine::SharedMachine;
 use super::launch::Purpose;
 use super::running::Server;
 use super::start::listen::KeptPorts;

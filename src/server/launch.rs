@@ -2,10 +2,12 @@
 
 use super::config::Config;
 use super::error::StartError;
-use super::fleet::agent::{Agent, SharedMachine};
+use super::fleet::agent::Agent;
+use super::fleet::detour::Detour;
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
 use super::fleet::own_address::{self, OwnAddress};
+use super::fleet::shared_machine::SharedMachine;
 use super::fleet::{addresses, description, door, newcomer, registration, restored};
 use super::peer_routes;
 use super::port_settings::{serve_config, texts, transport_config};
@@ -138,6 +140,11 @@ impl Server {
             inbox,
         )?);
         peers.set_hints(addresses::initial_cluster(&launch.config, &serving.handle.summary().members));
+        if let Some((detour, agent)) = serving.detour.zip(agent.clone()) {
+            let (machine, config, tls) = (machine.clone(), launch.config.clone(), launch.tls.clone());
+            let new_forwarder = move || Forwarder::new(&machine, &config, &tls);
+            launch.tasks.spawn_until_stopped(detour.run(agent, serving.handle.clone(), new_forwarder));
+        }
         let signals = launch.start_tasks(&serving.handle, identity, origin, agent, &peers, &driver);
 
         let Launch { config, tls, mut tasks, .. } = launch;
@@ -194,6 +201,7 @@ struct Serving {
     v3: frontend::InProcess,
     /// Serves the clients while the cluster is full.
     forwarder: Option<Arc<Forwarder>>,
+    detour: Option<Arc<Detour>>,
     /// Gets the clients that forwarders pass to the peer port.
     tunnels: mpsc::Sender<Tunnel>,
 }
@@ -239,8 +247,10 @@ impl Launch<'_> {
     ) -> (Serving, Vec<Listener>) {
         let Self { config, tls, tasks, .. } = self;
         let forwarder = (self.purpose == Purpose::Forward).then(|| Forwarder::new(self.machine, config, tls));
+        let can_forward = config.can_join_by_itself() && self.machine.lock().can_forward();
+        let detour = (can_forward || forwarder.is_some()).then(|| Detour::new(forwarder.clone()));
         let mut serve_config = frontend::ServeConfig {
-            diversion: forwarder.clone().map(|forwarder| forwarder as _),
+            diversion: detour.clone().map(|detour| detour as _),
             takes_over,
             core_runtime: Some(self.core.clone()),
             ..serve_config(config, tls)
@@ -267,6 +277,7 @@ impl Launch<'_> {
             #[cfg(feature = "v3")]
             v3,
             forwarder,
+            detour,
             tunnels,
         };
         (serving, ports.peers)

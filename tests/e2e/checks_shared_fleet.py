@@ -6,6 +6,7 @@ from checking import FLEET, check, expect, expect_equal
 from checks_copies import shell
 from checks_proxies import haproxy, nginx
 from cluster import credentials, request
+from disks import fill, free_disk, give_own_disk
 from fleet import wait_for, wait_for_log
 from gateway import b64
 from operating import PATIENCE, Client, endpoints, quorate
@@ -49,6 +50,42 @@ def lease_owner(ctx):
     a.put("/both/key", "value", lease=lease)
     b.v3("lease/revoke", ID=lease)
     root.v3("lease/revoke", ID=a.grant(600))
+
+
+@check("shared-a-machine-whose-disk-stays-full", modes=FLEET, timeout=240)
+def disk_stays_full(ctx):
+    """Its clients know only their own daemon. The disk is full twice."""
+    members = ctx.static_cluster(start=False)
+    for member in members:
+        give_own_disk(ctx, member, 400)
+        member.start()
+    ctx.wait_healthy(members, PATIENCE)
+    healthy = ctx.leader(members)
+    full = next(member for member in members if member is not healthy)
+    local = [*full.prefix, ctx.programs["quorate"]]
+    running = [start(ctx, tool, *local, tool, "announce", f"/services/web/{tool}", "10.0.0.7:80", "--ttl", "10") for tool in ("v2", "ctl")]
+    running.append(start(ctx, "dns", *local, "dns"))
+
+    def services():
+        return {key: pair["create_revision"] for key, pair in Client(healthy).pairs("/services/web/").items()}
+
+    wait_for(lambda: len(services()) == 2, "the services")
+    before = services()
+    for turn in (1, 2):
+        fill(full, 0)
+        for number in range(100):
+            Client(healthy).put("/large", f"{number} {'v' * 900_000}")
+        Client(healthy).put("/services/new", f"10.0.0.{turn}:80")
+        lookup = [*full.prefix, "dig", "@127.0.0.1", "-p", "8053", "+short", "new.quorate.internal"]
+        wait_for(lambda: ctx.run(*lookup).stdout == f"10.0.0.{turn}\n", "a current lookup")  # noqa: B023
+        time.sleep(12)
+        ctx.succeed(full.prefix, "etcdctl set /local 1 --ttl 60")
+        expect_equal(services(), before, "the services of the machine")
+        expect_equal(full.output().count("forwarding the clients"), turn, "the number of detours")
+        ctx.succeed(full.prefix, f"(quorate status || true) | grep '{full.name}: its disk is full'")
+        free_disk(full)
+        wait_for(lambda: full.output().count("has caught up, and serves") == turn, "the end of the detour")  # noqa: B023
+    expect_equal([program.name for program in running if not program.alive], [], "the commands that have ended")
 
 
 def behind_proxies(ctx, start_proxy):

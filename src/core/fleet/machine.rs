@@ -143,6 +143,12 @@ impl Machine {
         self.knowledge.urls()
     }
 
+    /// See [`Settings::can_forward`].
+    #[must_use]
+    pub fn can_forward(&self) -> bool {
+        self.knowledge.settings.can_forward
+    }
+
     /// Whether this process has passed its probation, so that a member that it starts needs none.
     #[must_use]
     pub fn has_served(&self) -> bool {

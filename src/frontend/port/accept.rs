@@ -109,8 +109,17 @@ pub(crate) fn serve_with_sockets(
             let accepting =
                 listeners.iter_mut().map(|listener| accept(listener, &app, &slots, &server, core.as_ref()));
             let accepting = futures_util::future::join_all(accepting);
-            let accepting =
-                Box::pin(futures_util::future::join(accepting, app.forwarder.observe(&app.member)));
+            let diverting = async {
+                while let Some(diversion) = &app.config.diversion {
+                    diversion.next_beginning().await;
+                    slots.close_all();
+                }
+            };
+            let accepting = Box::pin(futures_util::future::join3(
+                accepting,
+                app.forwarder.observe(&app.member),
+                diverting,
+            ));
             let shutdown = pin!(shutdown);
             futures_util::future::select(accepting, shutdown).await;
         }
@@ -132,7 +141,8 @@ fn connections_max(config: &ServeConfig) -> u32 {
     let Some(descriptors) = getrlimit(Resource::Nofile).current else { return config.limits.max_connections };
     let available = (descriptors / 2).max(descriptors.saturating_sub(RESERVED_DESCRIPTORS));
     // A connection that is passed on needs a second descriptor.
-    let available = if config.diversion.is_some() { available / 2 } else { available };
+    let forwards = config.diversion.as_ref().is_some_and(|diversion| diversion.is_well().is_some());
+    let available = if forwards { available / 2 } else { available };
     let available = u32::try_from(available).unwrap_or(u32::MAX);
     if available < config.limits.max_connections {
         tracing::info!(connections = available, "the limit of open files also limits client connections");

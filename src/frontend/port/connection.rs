@@ -79,8 +79,16 @@ pub(super) async fn serve(
     }
     socket = match (socket, app.config.diversion.clone()) {
         (Socket::Left(socket), Some(diversion)) if !client.is_monitor => {
+            // A forwarder has half as many slots from its start.
+            let needs_second = diversion.is_well().is_none();
             match diversion.divert(socket, tls.is_some()) {
-                Ok(work) => return Box::pin(keep_slot(work, slot, server)).await,
+                Ok(work) => {
+                    let second = needs_second.then(|| slot.second());
+                    if second.as_ref().is_none_or(Option::is_some) {
+                        Box::pin(keep_slot(work, slot, server)).await;
+                    }
+                    return;
+                }
                 Err(socket) => Socket::Left(socket),
             }
         }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SetOnce, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, oneshot};
 use tokio::time::Instant;
 
 /// The slot of a connection. It is free again when this is dropped.
@@ -44,7 +44,7 @@ pub(super) enum Full {
 /// All slots of a server.
 #[derive(Debug)]
 pub(super) struct Slots {
-    free: Semaphore,
+    free: Arc<Semaphore>,
     count: u32,
     /// How many slots an address can take.
     max_per_address: u32,
@@ -146,7 +146,7 @@ impl Taken {
 
 impl Slots {
     pub(super) fn new(count: u32, max_per_address: u32, grace: Duration) -> Self {
-        let free = Semaphore::new(count as usize);
+        let free = Arc::new(Semaphore::new(count as usize));
         Self { free, count, max_per_address, grace, taken: Mutex::default() }
     }
 
@@ -168,6 +168,14 @@ impl Slots {
         }
         let (id, lost) = taken.insert(group);
         Ok(Slot { slots: Arc::clone(self), id, lost })
+    }
+
+    /// Closes all connections.
+    pub(super) fn close_all(&self) {
+        let mut taken = self.lock();
+        let closed = taken.connections.len();
+        *taken = Taken { next_number: taken.next_number, ..Taken::default() };
+        self.free.add_permits(closed);
     }
 
     /// Waits until all connections are closed.
@@ -195,6 +203,11 @@ impl Slot {
             }
             () = self.lost() => false,
         }
+    }
+
+    /// Takes another slot, for the second descriptor of a connection that is passed on.
+    pub(super) fn second(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.slots.free).try_acquire_owned().ok()
     }
 
     /// Waits until the connection must be closed, because another one has its slot.

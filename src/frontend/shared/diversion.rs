@@ -19,4 +19,7 @@ pub trait Diversion: Debug + Send + Sync {
 
     /// Whether new connections reach a healthy member. `None` if this member serves them itself.
     fn is_well(&self) -> Option<bool>;
+
+    /// Returns when the connections that this member serves should be closed, so that their clients get diverted.
+    fn next_beginning(&self) -> BoxFuture<'static, ()>;
 }

@@ -1,17 +1,16 @@
 //! Tries the paths to the members and to the discovery service, for the [`AddressChoice`] of `-peer-addr auto`.
 
-use super::agent::SharedMachine;
+use super::shared_machine::SharedMachine;
 use crate::fleet::{AddressChoice, Check, Path};
 use crate::member::handle::Handle;
 use crate::net::local_addresses::{address_towards, are_neighbours, has_address};
-use crate::net::resolver;
+use crate::net::{resolver, tcp};
 use crate::server::config::Config;
 use crate::server::config::peer_address::{AddressSource, Target, target_of};
 use crate::storage;
 use futures_util::future::join_all;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// How often the daemon looks at its address.
@@ -137,7 +136,7 @@ async fn survey(
         return Default::default();
     }
     let try_route = async |Route { host, target, source, is_member }: Route| {
-        let is_open = matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await, Ok(Ok(_)));
+        let is_open = matches!(timeout(CONNECT_TIMEOUT, tcp::connect(&[target])).await, Ok(Ok(_)));
         (
             host,
             Path {

@@ -1,10 +1,11 @@
-//! Carries out the actions of a [`Machine`]: reads the token, asks members, and waits.
+//! Carries out the actions of a [`Machine`](crate::fleet::Machine): reads the token, asks members, and waits.
 
 use super::client::JoinClient;
 use super::proof::ProofKey;
+use super::shared_machine::SharedMachine;
 use super::shared_route::SharedRoute;
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember};
-use crate::fleet::{Action, Event, JoinRequest, Machine, NoAnswer, OwnState, Refusal, Settings, Verdict};
+use crate::fleet::{Action, Event, JoinRequest, NoAnswer, OwnState, Refusal, Verdict};
 use crate::member::handle::Handle;
 use crate::member::ids;
 use crate::replica::{COMMAND_VERSION, ChangeError, MemberInfo};
@@ -15,44 +16,10 @@ use crate::server::start::strangers;
 use crate::server::tls::TlsPorts;
 use crate::storage::Identity;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
-
-/// The machine of this process. It outlasts the members that the process starts and stops.
-#[derive(Clone, Debug)]
-pub(crate) struct SharedMachine {
-    machine: Arc<Mutex<Machine>>,
-    started: Instant,
-}
-
-impl SharedMachine {
-    pub(crate) fn new(config: &Config, is_daemon: bool) -> Self {
-        let settings = Settings {
-            election_timeout: config.election_timeout,
-            has_peers: !config.peers.is_empty(),
-            can_forward: is_daemon && config.standby,
-        };
-        let founders = config.initial_cluster.iter().filter(|_| config.has_list_for_token());
-        let founders = founders.filter_map(|it| Some((it.peer_urls.first()?.to_string(), it.name.clone())));
-        let list = founders.clone().map(|(url, _)| url).collect();
-        let mut machine = Machine::new(settings).with_list(list).with_names(founders.collect());
-        if config.has_list_for_token() && config.joins_listed_members() {
-            machine = machine.only_joining();
-        }
-        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now() }
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Reads the clock of the machine.
-    pub(super) fn now(&self) -> Duration {
-        self.started.elapsed()
-    }
-}
+use tokio::time::sleep;
 
 /// What the process runs meanwhile.
 #[derive(Clone, Copy)]
@@ -111,10 +78,9 @@ impl Agent {
         self.service.as_ref().map_or(&self.config.initial_cluster_token, DiscoveryService::token)
     }
 
-    /// Returns an agent for [`Machine::keep_route`].
+    /// Returns an agent for [`SharedMachine::keep_route`].
     pub(super) fn for_route(&self) -> Self {
-        let machine = Arc::new(Mutex::new(self.machine.lock().keep_route()));
-        Self { machine: SharedMachine { machine, started: self.machine.started }, ..self.clone() }
+        Self { machine: self.machine.keep_route(), ..self.clone() }
     }
 
     /// Waits until the cluster has formed, has admitted this machine, or is full. `own_id` is the ID that the

@@ -9,11 +9,11 @@
 //!  open connections  forwarded ------------------------------------------> until they or their member end
 //! ```
 
-use super::agent::{Agent, Host, SharedMachine};
+use super::agent::{Agent, Host};
 use super::client_ports::{ClientPorts, Scheme};
+use super::shared_machine::SharedMachine;
 use super::shared_route::SharedRoute;
 use crate::fleet::{Action, Route};
-use crate::frontend::Diversion;
 use crate::member::handle::Handle;
 use crate::net::tcp::tune;
 use crate::server::StartError;
@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The phase of the start while the daemon forwards.
 const FORWARDING: &str = "the cluster is full: forwarding clients to its members until it has a place";
@@ -72,8 +72,7 @@ impl Forwarder {
         phase.send_replace(FORWARDING.to_owned());
         Box::pin(agent.run(Host::Forwarder(&self.shared), Action::Pause(Duration::ZERO))).await?;
 
-        let retire = self.retired.clone().drop_guard();
-        tokio::spawn(supervisor::task("route", self.keep_route(agent.for_route())));
+        let retire = self.start(agent);
         Ok(async move {
             handle.announced().await;
             while !handle.status().healthy {
@@ -82,6 +81,17 @@ impl Forwarder {
             tracing::info!("this member now serves the new connections of its clients");
             drop(retire);
         })
+    }
+
+    /// Keeps a route beside the member of this machine. New connections may use it until the guard is dropped.
+    pub(super) fn start(self: Arc<Self>, agent: &Agent) -> DropGuard {
+        let retire = self.retired.clone().drop_guard();
+        tokio::spawn(supervisor::task("route", self.keep_route(agent.for_route())));
+        retire
+    }
+
+    pub(super) async fn await_healthy_member(&self) {
+        _ = self.shared.route.subscribe().wait_for(|route| route.is_well).await;
     }
 
     /// Checks the member of the route for as long as a connection may use it.
@@ -152,8 +162,9 @@ impl Forwarder {
     }
 }
 
-impl Diversion for Forwarder {
-    fn divert(
+/// See [`Diversion`](crate::frontend::Diversion).
+impl Forwarder {
+    pub(super) fn divert(
         self: Arc<Self>,
         client: TcpStream,
         uses_tls: bool,
@@ -166,7 +177,7 @@ impl Diversion for Forwarder {
         Ok(Box::pin(self.forward(route, client, uses_tls)))
     }
 
-    fn is_well(&self) -> Option<bool> {
+    pub(super) fn is_well(&self) -> Option<bool> {
         (!self.retired.is_cancelled()).then(|| self.shared.route.borrow().is_well)
     }
 }

@@ -5,10 +5,11 @@
 //!
 //! | file | task |
 //! | --- | --- |
-//! | `agent` | carries out the actions of the machine |
+//! | `shared_machine`, `agent` | keep the machine, and carry out its actions |
 //! | `client`, `door`, `proof` | the two ends of the question on the peer port, and their proofs |
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
+//! | `detour` | does the same while the member waits for its disk |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
 //! | `address_watch` | checks and corrects the address of `-peer-addr auto` |
 //! | `own_address` | updates the listed address of the only voter |
@@ -22,6 +23,7 @@ mod client;
 mod client_ports;
 pub(super) mod departure;
 pub(super) mod description;
+pub(super) mod detour;
 pub(super) mod door;
 pub(super) mod forwarder;
 pub(super) mod founder;
@@ -30,4 +32,5 @@ pub(super) mod own_address;
 pub(super) mod proof;
 pub(super) mod registration;
 pub(super) mod restored;
+pub(super) mod shared_machine;
 mod shared_route;

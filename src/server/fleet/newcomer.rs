@@ -3,9 +3,9 @@
 //! The members learn why they cannot connect. The machines of a list found a cluster only when each of them has said that
 //! it has none, and no leader calls them.
 
-use super::agent::SharedMachine;
 use super::founder::Founder;
 use super::proof::{CALLER_HEADER, NO_CLUSTER, PATH};
+use super::shared_machine::SharedMachine;
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::system::supervisor;

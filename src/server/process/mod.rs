@@ -5,7 +5,7 @@ mod systemd;
 
 use super::config::{Config, HttpUrl};
 use super::fleet::address_watch::AddressWatch;
-use super::fleet::agent::SharedMachine;
+use super::fleet::shared_machine::SharedMachine;
 use super::launch::Purpose;
 use super::recover::RecoveryPlan;
 use super::running::Server;

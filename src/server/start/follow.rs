@@ -7,7 +7,7 @@ use super::force_new_cluster::had_flag;
 use crate::member::handle::{Handle, Leftovers};
 use crate::member::notes::{SUPERSEDED, Superseded};
 use crate::server::config::Config;
-use crate::server::fleet::agent::SharedMachine;
+use crate::server::fleet::shared_machine::SharedMachine;
 use crate::storage::{self, StorageError, UnlockedNote};
 use crate::text::quoted;
 use std::path::{Path, PathBuf};

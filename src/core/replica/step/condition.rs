@@ -28,6 +28,8 @@ pub struct Condition {
     pub low_space: Option<LowSpace>,
     /// See [`RaftStatus::disk`].
     pub disk: DiskHealth,
+    /// Whether this follower drops new entries, because too many wait for its full or stalled disk.
+    pub waits_for_disk: bool,
     /// See [`Replica::reserve`].
     pub reserve: Option<Reserve>,
     /// See [`Replica::outlook`].
@@ -50,6 +52,7 @@ impl Replica {
     pub fn condition(&self) -> Condition {
         let RaftStatus { term, leader, leads, commit, low_space, healthy, disk, can_stop } = self.status();
         let (state, reserve, outlook) = (self.state(), self.reserve(), self.outlook());
+        let writes = self.log.writes();
         // Raft lets only a voter time out, so a standby would remember its last leader for ever.
         let forgets_leader = self.has_lost_leader() && !state.membership.voters.contains(&self.node.id());
         Condition {
@@ -62,6 +65,9 @@ impl Replica {
             can_stop,
             low_space,
             disk,
+            waits_for_disk: !leads
+                && writes.is_full()
+                && (writes.is_disk_full() || disk == DiskHealth::Stalled),
             reserve,
             outlook: outlook.cloned(),
             is_on_probation: self.is_on_probation(),

@@ -1,0 +1,46 @@
+//! The [`Machine`] that the tasks of a process share.
+
+use crate::fleet::{Machine, Settings};
+use crate::server::config::Config;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The machine of this process. It outlasts the members that the process starts and stops.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedMachine {
+    machine: Arc<Mutex<Machine>>,
+    started: Instant,
+}
+
+impl SharedMachine {
+    pub(crate) fn new(config: &Config, is_daemon: bool) -> Self {
+        let settings = Settings {
+            election_timeout: config.election_timeout,
+            has_peers: !config.peers.is_empty(),
+            can_forward: is_daemon && config.standby,
+        };
+        let founders = config.initial_cluster.iter().filter(|_| config.has_list_for_token());
+        let founders = founders.filter_map(|it| Some((it.peer_urls.first()?.to_string(), it.name.clone())));
+        let list = founders.clone().map(|(url, _)| url).collect();
+        let mut machine = Machine::new(settings).with_list(list).with_names(founders.collect());
+        if config.has_list_for_token() && config.joins_listed_members() {
+            machine = machine.only_joining();
+        }
+        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now() }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the clock of the machine.
+    pub(super) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Returns the second machine of [`Machine::keep_route`].
+    pub(super) fn keep_route(&self) -> Self {
+        Self { machine: Arc::new(Mutex::new(self.lock().keep_route())), started: self.started }
+    }
+}
