@@ -131,7 +131,9 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
 }
 
 fn unknown(name: &str) -> String {
-    let hint = match COMMANDS.iter().find(|command| (command.describe)().find_subcommand(name).is_some()) {
+    // Both tools can announce a service, and the manual uses that for v2.
+    let mut parents = COMMANDS.iter().filter(|command| name != "announce" || command.name() == "v2");
+    let hint = match parents.find(|command| (command.describe)().find_subcommand(name).is_some()) {
         Some(parent) => format!(", did you mean quorate {} {name}?", parent.name()),
         None => suggestion(name, "", COMMANDS.iter().map(Command::name)),
     };
@@ -147,7 +149,9 @@ fn head() -> String {
     for (usage, summary) in [("[FLAGS]", "run a member")].into_iter().chain(commands) {
         _ = writeln!(text, "  quorate {usage:<24}{summary}");
     }
-    text + "\nquorate help COMMAND describes a command.\n"
+    text + "\nquorate help COMMAND describes a command.\n\n\
+            Machines form a cluster with -discovery URL -peer-addr auto. Any running Quorate outside of\n\
+            that cluster returns such a URL with a new token: curl 'http://HOST:4001/new?size=3'\n"
 }
 
 fn describe_all() -> clap::Command {

@@ -3,8 +3,12 @@
 import os
 import pathlib
 import re
+import textwrap
 
-from checking import check, expect, expect_equal
+from checking import BRIDGE, check, eventually, expect, expect_equal
+from hosts import Hosts
+from operating import PATIENCE, shell_settings
+from programs import start
 
 README = (pathlib.Path(__file__).resolve().parents[2] / "README.md").read_text()
 
@@ -35,3 +39,39 @@ def readme(ctx):
         printed = (ctx.dir / f"{at}.out").read_text()
         pattern = re.escape(re.sub(r"(?m)^    ", "", shown)).replace(re.escape("..."), '[^"]+')
         expect(re.fullmatch(pattern, printed), f"{command} prints {printed!r}")
+
+
+@check("readme-forms-a-cluster", timeout=200, needs=[BRIDGE])
+def cluster(ctx):
+    """Three hosts with their own names and directories, and a fourth one for the token."""
+    section = README.partition("## Form a cluster")[2].partition("\n## ")[0].replace("10.0.0.9", Hosts.address(4))
+    prepare, daemon, announce, look_up = map(textwrap.dedent, re.findall(r"(?:^    .+\n)+", section, re.MULTILINE))
+    hosts = Hosts(ctx, 4)
+
+    def shell(number, commands):
+        (ctx.dir / f"n{number}").mkdir(exist_ok=True)
+        return [*hosts.prefix(number), "unshare", "--uts", "bash", "-ec", f"hostname n{number}; cd {ctx.dir}/n{number}\n{commands}"]
+
+    def keep_running(name, number, commands):
+        """The end of the shell ends its jobs."""
+        argv = shell(number, f"{commands}\necho typed; wait")
+        terminal = start(ctx, name, "unshare", "--pid", "--kill-child", *argv, env=shell_settings(ctx))
+        eventually(lambda: "typed" in terminal.output(), PATIENCE, f"the commands of {name} have run")
+        return terminal
+
+    token = re.search(r"http://\S+/([0-9a-f]{32})", keep_running("service", 4, prepare).output())[1]
+    copy = f"cp ../n4/secret .\n{daemon.replace('TOKEN', token)}"
+    machines = [keep_running(f"daemon{number}", number, copy) for number in (1, 2, 3)]
+    keep_running("announcer", 1, announce)
+    eventually(lambda: ctx.run(*shell(3, look_up), env=shell_settings(ctx)).returncode == 0, PATIENCE, "a healthy cluster with the service")
+    hosts.unplug(2)
+    machines[1].kill()
+
+    def shows_the_loss():
+        printed = ctx.run(*shell(3, look_up), env=shell_settings(ctx), timeout=PATIENCE).stdout
+        return printed.startswith("10.0.0.7:80\n") and re.search(r"Problem: .*n2", printed)
+
+    eventually(shows_the_loss, PATIENCE, "the service and the missing member are shown")
+    for typed, named in (("announce", "quorate v2 announce"), ("lock", "quorate ctl lock"), ("--help", "/new?size=3")):
+        done = ctx.run(ctx.programs["quorate"], typed)
+        expect(named in done.stdout + done.stderr, f"quorate {typed} does not name {named}")
