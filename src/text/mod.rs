@@ -1,6 +1,7 @@
 //! Text that a person reads. This module uses no other, so every module may use it.
 
 pub(crate) mod comment;
+pub(crate) mod deep_json;
 pub(crate) mod go;
 pub(crate) mod setting;
 pub(crate) mod user_input;

@@ -7,7 +7,6 @@ mod bolt;
 pub(crate) mod changes;
 #[cfg(feature = "server")]
 pub(crate) mod database_file;
-mod deep_json;
 #[cfg(feature = "server")]
 pub(crate) mod frames;
 #[cfg(feature = "server")]

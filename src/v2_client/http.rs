@@ -2,6 +2,7 @@
 
 use super::error::{ApiError, Error};
 use super::types::Response;
+use crate::text::deep_json;
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
@@ -87,12 +88,20 @@ impl HttpResponse {
 
     /// Decodes the response to a keys request.
     pub(super) fn decode_keys(&self) -> Result<Response, Error> {
+        self.decode_with(|body| serde_json::from_slice(body).map_err(|error| error.to_string()))
+    }
+
+    /// The same for a recursive listing.
+    pub(super) fn decode_tree(&self) -> Result<Response, Error> {
+        self.decode_with(|body| deep_json::parse(body, std::convert::identity))
+    }
+
+    fn decode_with(&self, parse: fn(&[u8]) -> Result<Response, String>) -> Result<Response, Error> {
         if !matches!(self.status.as_u16(), 200 | 201) {
             let error: ApiError = serde_json::from_slice(&self.body).map_err(|error| self.invalid(&error))?;
             return Err(Error::Api(error));
         }
-        let mut response: Response =
-            serde_json::from_slice(&self.body).map_err(|error| self.invalid(&error))?;
+        let mut response = parse(&self.body).map_err(|error| self.invalid(&error))?;
         response.etcd_index = self.header_number("x-etcd-index");
         response.raft_index = self.header_number("x-raft-index");
         response.raft_term = self.header_number("x-raft-term");

@@ -18,12 +18,24 @@ const REFRESH_ATTEMPTS: u32 = 6;
 impl Client {
     /// Reads a key or lists a directory.
     pub async fn get(&self, key: &str, options: &GetOptions) -> Result<Response, Error> {
+        self.list(key, options, true).await
+    }
+
+    /// Like [`Self::get`]. Quorate leaves the values out unless they are needed; etcd always sends them.
+    pub(crate) async fn list(
+        &self,
+        key: &str,
+        options: &GetOptions,
+        needs_values: bool,
+    ) -> Result<Response, Error> {
         let mut pairs = Vec::new();
+        pairs.extend((!needs_values).then(|| ("keysOnly", "true".to_owned())));
         pairs.extend(options.quorum.map(|quorum| ("quorum", quorum.to_string())));
         pairs.push(("recursive", options.recursive.to_string()));
         pairs.push(("sorted", options.sorted.to_string()));
         let request = Request { query: encode::form(pairs), ..Request::get(encode::key_url_path(key)) };
-        self.transport.execute(&request).await?.decode_keys()
+        let response = self.transport.execute(&request).await?;
+        if options.recursive { response.decode_tree() } else { response.decode_keys() }
     }
 
     /// Writes a key if the conditions in `options` are met. With `dir`, `value` is ignored.

@@ -54,8 +54,7 @@ pub struct Response {
 /// How to read a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GetOptions {
-    /// List all descendants of a directory, not only its children. Fails if there are more than 63
-    /// levels.
+    /// List all descendants of a directory, not only its children.
     pub recursive: bool,
     /// Sort the listing by key.
     pub sorted: bool,

@@ -36,6 +36,10 @@ const SIZE_MAX: u32 = 64;
 /// creates and deletes. No cluster can form with it.
 const PROBE_SIZE: &str = "0";
 
+/// Nobody can delete a registration, so their number and their size in bytes are limited.
+const REGISTRATIONS_MAX: usize = 2_000;
+const REGISTRATION_BYTES_MAX: usize = 4 << 10;
+
 const UNCHANGEABLE: Refusal =
     Refusal::Forbidden("discovery tokens and registrations cannot be changed or deleted");
 
@@ -97,6 +101,9 @@ pub(crate) fn judge_write(store: &Store, command: Command) -> Result<CheckedWrit
         return Ok(CheckedWrite { first: keep_token(store, token), command });
     }
 
+    if command.key().as_bytes().len() + command.value().map_or(0, Bytes::len) > REGISTRATION_BYTES_MAX {
+        return Err(Refusal::Forbidden("a registration may have at most 4 KiB"));
+    }
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
             let found = store.get(&key).map_err(BackendError::Store)?;
@@ -133,6 +140,10 @@ pub(crate) fn judge_write(store: &Store, command: Command) -> Result<CheckedWrit
             Ok(create_token(token, size))
         }
         [token, name] if name == b"_state" || !name.starts_with(b"_") => {
+            // One child is `_config`.
+            if !store.contains(&key) && store.children(&token_key(token)).nth(REGISTRATIONS_MAX).is_some() {
+                return Err(Refusal::Forbidden("a discovery token may have at most 2,000 registrations"));
+            }
             let first = keep_token(store, token_key(token));
             Ok(CheckedWrite { first, command: register(store, Registration { key, value, ttl, can_renew }) })
         }

@@ -8,21 +8,27 @@ use crate::auth::{Auth, AuthError, Grant, Permissions, ROOT, Role, User};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::incoming::Incoming;
-use crate::frontend::http::request_body;
+use crate::frontend::http::request_body::{self, BodyError};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::AuthRoute;
 use crate::frontend::shared::access::{self, Caller, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::BackendError;
+use crate::member::long_work::Work;
 use bytes::{BufMut, BytesMut};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use std::sync::Arc;
 
-/// Maximum size of a request body, in bytes.
-const BODY_BYTES_MAX: usize = 64 << 10;
+/// The format repeats each role for each of its users.
+const TOO_MANY_USERS: Failure = Failure::Invalid(
+    StatusCode::BAD_REQUEST,
+    "the users with their permissions exceed the size of a response; list them with `quorate ctl user list`",
+);
 
 /// A user in a request.
 #[derive(Default, Deserialize)]
@@ -64,6 +70,13 @@ enum Failure {
     Invalid(StatusCode, &'static str),
     Change(AuthError),
     Refusal(Refusal),
+    Body(BodyError),
+}
+
+impl From<BackendError> for Failure {
+    fn from(error: BackendError) -> Self {
+        Self::Refusal(error.into())
+    }
 }
 
 impl From<AuthError> for Failure {
@@ -92,6 +105,7 @@ pub(crate) async fn handle(
         Ok((status, body)) => response::json(status, body.freeze()),
         Err(Failure::Invalid(status, text)) => response::message(status, text),
         Err(Failure::Change(error)) => response::message(status(&error), &error.to_string()),
+        Err(Failure::Body(error)) => error.finish(response::message(error.status(), &error.to_string())),
         Err(Failure::Refusal(refusal)) => {
             let (status, text) = refusal.describe();
             response::message(status, &text)
@@ -133,8 +147,15 @@ async fn serve(
             change(app, caller, Auth::disable).await?;
             tracing::warn!("authentication was disabled: everybody can read and change all keys");
         }
-        (AuthRoute::Users, _) => write_users(&mut out, &app.member.summary().auth),
-        (AuthRoute::Roles, _) => write_roles(&mut out, &app.member.summary().auth),
+        (route @ (AuthRoute::Users | AuthRoute::Roles), _) => {
+            let (auth, bytes_max) =
+                (Arc::clone(&app.member.summary().auth), app.config.limits.client_memory_bytes / 2);
+            let list = move |_: &_| match route {
+                AuthRoute::Users => users(&auth, bytes_max).ok_or(TOO_MANY_USERS),
+                _ => Ok(roles(&auth)),
+            };
+            out = app.compute(connection, Work::Long, list).await?;
+        }
         (AuthRoute::User(name), Method::GET) => {
             let auth = &app.member.summary().auth;
             let user = auth.user(&name)?;
@@ -251,10 +272,10 @@ async fn read_json<T: DeserializeOwned>(
     connection: &ConnectionState,
 ) -> Result<T, Failure> {
     let invalid = || Failure::Invalid(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
-    let body = request_body::read(app, request, BODY_BYTES_MAX).await;
+    let body = request_body::read(app, request, app.config.limits.max_body_bytes).await;
     access::check_root_again(app, request, connection).await.map_err(Failure::Refusal)?;
     let object: Map<String, Value> =
-        serde_json::from_slice(&body.map_err(|_| invalid())?).map_err(|_| invalid())?;
+        serde_json::from_slice(&body.map_err(Failure::Body)?).map_err(|_| invalid())?;
     serde_json::from_value(Value::Object(object)).map_err(|_| invalid())
 }
 
@@ -283,23 +304,30 @@ fn status(error: &AuthError) -> StatusCode {
     }
 }
 
-fn write_users(out: &mut BytesMut, auth: &Auth) {
+/// Returns `None` if the list has more than `bytes_max`.
+fn users(auth: &Auth, bytes_max: usize) -> Option<BytesMut> {
+    let mut out = BytesMut::new();
     let users: Vec<_> = auth.users.keys().filter_map(|name| Some((name, auth.user(name).ok()?))).collect();
     out.put_slice(b"{\"users\":");
-    write_list(out, (!users.is_empty()).then_some(users), |out, (name, user)| {
-        write_user(out, auth, name, &user);
+    write_list(&mut out, (!users.is_empty()).then_some(users), |out, (name, user)| {
+        if out.len() <= bytes_max {
+            write_user(out, auth, name, &user);
+        }
     });
     out.put_slice(b"}\n");
+    (out.len() <= bytes_max).then_some(out)
 }
 
-fn write_roles(out: &mut BytesMut, auth: &Auth) {
+fn roles(auth: &Auth) -> BytesMut {
+    let mut out = BytesMut::new();
     let mut names: Vec<&str> = auth.roles.keys().map(String::as_str).chain([ROOT]).collect();
     names.sort_unstable();
     out.put_slice(b"{\"roles\":");
-    write_list(out, Some(names), |out, name| {
+    write_list(&mut out, Some(names), |out, name| {
         write_role(out, auth, name, &auth.role(name).unwrap_or_default());
     });
     out.put_slice(b"}\n");
+    out
 }
 
 /// Writes a user with the permissions of its roles. Roles that do not exist are omitted.

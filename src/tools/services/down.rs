@@ -41,7 +41,7 @@ async fn directories(v2: &v2_client::Client, prefix: &Prefix) -> Result<Vec<Stri
     }
     let options = GetOptions { recursive: true, sorted: false, quorum: Some(false) };
     let absent = [ErrorCode::KeyNotFound.number(), ErrorCode::NotDir.number()];
-    let mut nodes = match v2.get(prefix.as_str(), &options).await {
+    let mut nodes = match v2.list(prefix.as_str(), &options, false).await {
         Ok(response) => vec![response.node],
         Err(Error::Api(error)) if absent.contains(&error.code) => Vec::new(),
         // The cluster does not serve the v2 API.

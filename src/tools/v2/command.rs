@@ -2,6 +2,7 @@
 
 use super::connect::{self, Environment};
 use super::output;
+use crate::store::COMMAND_BYTES_MAX;
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::{Flag, Parsed};
 use crate::v2_client::{Client, Response};
@@ -118,7 +119,14 @@ impl Context<'_> {
             return Ok(value.clone().into_bytes());
         }
         let mut value = Vec::new();
-        match std::io::stdin().lock().read_to_end(&mut value) {
+        match std::io::stdin().lock().take(COMMAND_BYTES_MAX as u64 + 1).read_to_end(&mut value) {
+            Ok(bytes) if bytes > COMMAND_BYTES_MAX => {
+                let limit = COMMAND_BYTES_MAX >> 20;
+                Err(Failure::error(
+                    BAD_ARGS,
+                    format_args!("the value on stdin is larger than {limit} MiB, which no member accepts"),
+                ))
+            }
             Ok(bytes) if bytes > 0 => Ok(value),
             _ => Err(Failure::error(BAD_ARGS, "value required")),
         }

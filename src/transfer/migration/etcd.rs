@@ -1,9 +1,9 @@
 //! Sends requests to the members of the etcd.
 
 use crate::net::body::{self, BodyError};
+use crate::text::deep_json;
 use crate::text::root_cause;
 use crate::tls::{self, TlsError, TlsFiles};
-use crate::transfer::deep_json;
 use crate::v2_client::{self, ApiError, Failover, Node, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;

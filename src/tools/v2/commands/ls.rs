@@ -24,8 +24,10 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         sorted: context.command.bool("sort"),
         quorum: context.command.optional_bool("quorum"),
     };
-    let response =
-        context.client().await?.get(key, &options).await.map_err(|error| Failure::of_read(&error))?;
+    // `--debug` prints the same request as etcd's tool.
+    let needs_values = context.format() != "simple" || context.globals.bool("debug");
+    let listed = context.client().await?.list(key, &options, needs_values).await;
+    let response = listed.map_err(|error| Failure::of_read(&error))?;
     if context.format() != "simple" {
         return context.print(&response);
     }

@@ -21,8 +21,9 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let key = context.command.args.first().map_or("/", String::as_str);
     let options =
         GetOptions { recursive: true, sorted: true, quorum: context.command.optional_bool("quorum") };
-    let response =
-        context.client().await?.get(key, &options).await.map_err(|error| Failure::of_read(&error))?;
+    let needs_values = context.format() != "simple" || context.command.bool("values");
+    let listed = context.client().await?.list(key, &options, needs_values).await;
+    let response = listed.map_err(|error| Failure::of_read(&error))?;
     if context.format() != "simple" {
         return context.print(&response);
     }

@@ -3,7 +3,7 @@
 use super::wal::Position;
 use crate::proto::etcd::{Snapshot, SnapshotFile};
 use crate::store::{ClusterTime, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
-use crate::transfer::deep_json;
+use crate::text::deep_json;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_types::Timestamp;

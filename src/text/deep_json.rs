@@ -1,4 +1,4 @@
-//! Parses the trees of an etcd, which may be nested deeper than `serde_json` allows by default.
+//! Parses trees of v2 keys, which may be nested deeper than `serde_json` allows by default.
 
 use serde::de::DeserializeOwned;
 use std::thread;
@@ -6,12 +6,15 @@ use std::thread;
 /// Maximum nesting. Go has the same limit, so an etcd cannot read a deeper snapshot either.
 const DEPTH_MAX: usize = 10_000;
 
+/// `serde_json` parses this nesting on any thread.
+const SHALLOW: usize = 127;
+
 /// Stack for one level of nesting, in bytes. Enough for a build without optimization.
 const LEVEL_BYTES: usize = 16 << 10;
 
 /// Parses `json` on a thread with enough stack, and blocks meanwhile. `flatten` runs there too,
 /// because even dropping the tree is recursive.
-pub(super) fn parse<Tree: DeserializeOwned, Flat: Send>(
+pub(crate) fn parse<Tree: DeserializeOwned, Flat: Send>(
     json: &[u8],
     flatten: impl FnOnce(Tree) -> Flat + Send,
 ) -> Result<Flat, String> {
@@ -25,6 +28,9 @@ pub(super) fn parse<Tree: DeserializeOwned, Flat: Send>(
         let tree = Tree::deserialize(&mut parser)?;
         parser.end().map(|()| flatten(tree))
     };
+    if depth <= SHALLOW {
+        return run().map_err(|error| error.to_string());
+    }
     thread::scope(|scope| {
         let builder = thread::Builder::new().stack_size((1 << 20) + depth * LEVEL_BYTES);
         let parser = builder.spawn_scoped(scope, run).map_err(|error| error.to_string())?;
