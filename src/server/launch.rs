@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::error::StartError;
+use super::fleet::addresses::Own;
 use super::fleet::agent::Agent;
 use super::fleet::detour::Detour;
 use super::fleet::forwarder::Forwarder;
@@ -112,7 +113,8 @@ impl Server {
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
         let tasks = Tasks { set: http, stop: watch::Sender::new(false) };
         let announced = watch::Sender::new(false);
-        let mut launch = Launch { config, tls, machine, purpose, phase, core, announced, tasks };
+        let is_recovery = matches!(purpose, Purpose::Recover(_)) || (config.force_new_cluster && !has_flag);
+        let mut launch = Launch { config, tls, machine, purpose, is_recovery, phase, core, announced, tasks };
 
         // The rest of the start may wait for long, so the client port answers health checks already.
         let jwt = super::preflight::load_jwt(&launch.config)?;
@@ -120,7 +122,9 @@ impl Server {
         let agent = Agent::new(machine, &launch.config, &launch.tls);
         let (data_dir, member) =
             launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
-        Box::pin(own_address::check_no_original(&launch.config, &launch.tls, &member)).await?;
+        if !launch.is_recovery {
+            Box::pin(own_address::check_no_original(&launch.config, &launch.tls, &member)).await?;
+        }
         if !matches!(checked, Checked::Unanswered(_)) {
             lone::note_settings(&launch.config, &data_dir);
         }
@@ -185,6 +189,8 @@ struct Launch<'a> {
     tls: TlsPorts,
     machine: &'a SharedMachine,
     purpose: Purpose,
+    /// The operator makes this member a cluster of its own, so it may be a copy of one that runs.
+    is_recovery: bool,
     phase: watch::Sender<String>,
     /// The runtime of the core thread.
     core: tokio::runtime::Handle,
@@ -373,7 +379,7 @@ impl Launch<'_> {
         peers: &Peers,
         driver: &mpsc::Sender<DriverInput>,
     ) -> Signals {
-        let Self { config, tasks, .. } = self;
+        let Self { config, tasks, is_recovery, .. } = self;
         if self.machine.lock().has_served() {
             handle.end_probation();
         }
@@ -413,7 +419,8 @@ impl Launch<'_> {
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
         tasks.close_ports_after_end(handle);
         let (peers, driver, stop) = (peers.clone(), driver.clone(), tasks.stop.subscribe());
-        tasks.start(addresses::find_members(config.clone(), handle.clone(), peers, driver, introduced, stop));
+        let own = Own { introduced, is_recovered: *is_recovery };
+        tasks.start(addresses::find_members(config.clone(), handle.clone(), peers, driver, own, stop));
         Signals {
             announced,
             departing,

@@ -32,13 +32,21 @@ pub(crate) fn initial_cluster(
     members.iter().filter_map(urls).collect()
 }
 
+/// What tells a member where a copy of it may run.
+pub(crate) struct Own {
+    /// The peer URLs that other members list for this one.
+    pub introduced: watch::Receiver<Vec<String>>,
+    /// This start has made the member a cluster of its own.
+    pub is_recovered: bool,
+}
+
 /// Looks for the other members until this one stops.
 pub(crate) async fn find_members(
     config: Config,
     handle: Handle,
     peers: Peers,
     driver: mpsc::Sender<DriverInput>,
-    introduced: watch::Receiver<Vec<String>>,
+    own: Own,
     mut stopped: watch::Receiver<bool>,
 ) {
     let search = async {
@@ -49,7 +57,7 @@ pub(crate) async fn find_members(
     };
     tokio::select! {
         () = search => {}
-        () = stop_if_copied(&handle, &peers, &driver, introduced, &config) => {}
+        () = stop_if_copied(&handle, &peers, &driver, own, &config) => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
 }
@@ -62,13 +70,14 @@ async fn stop_if_copied(
     handle: &Handle,
     peers: &Peers,
     driver: &mpsc::Sender<DriverInput>,
-    mut introduced: watch::Receiver<Vec<String>>,
+    Own { mut introduced, is_recovered }: Own,
     config: &Config,
 ) {
     let (id, summary) = (handle.status().id, handle.summary());
     let mut urls = summary.members.get(&id).map_or_default(|own| own.peer_urls.clone());
     // Nobody refuses a copy of the only voter. Its original may only have been cut off at this start.
-    let keeps_asking = has_one_voter(&summary) && urls != config.own_peer_urls();
+    let is_voter = summary.member_infos.get(&id).is_some_and(|own| !own.standby);
+    let keeps_asking = !is_recovered && is_voter && has_one_voter(&summary) && urls != config.own_peer_urls();
     loop {
         if let Some(url) = peers.find_copy(&urls).await {
             let _ = driver
