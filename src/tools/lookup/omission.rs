@@ -27,6 +27,9 @@ const UDP_RECORD_BYTES: usize = 8192 - 128;
 /// The size of an SRV record without the name of its target, in bytes.
 const LOCATION_BYTES: usize = 18;
 
+/// The encoder compresses the name of the question only in this many records.
+const COMPRESSED_RECORDS: usize = 119;
+
 /// The size of the default domain in a record, in bytes.
 const DOMAIN_BYTES: usize = "quorate.internal".len() + 2;
 
@@ -38,13 +41,17 @@ pub(crate) fn without_room<'a>(
     let mut located: Vec<_> =
         located.map(|(instance, address)| (instance.label(instance.name()), instance, address)).collect();
     located.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    let mut bytes = 0;
+    let (mut bytes, mut count) = (0, 0);
     located.retain(|(label, instance, address)| {
         bytes += LOCATION_BYTES
             + match &address.host {
                 Host::Ip(_) => label.len() + instance.service().len() + 2 + DOMAIN_BYTES,
                 Host::Name(name) => name.len() + 2,
             };
+        count += 1;
+        if count > COMPRESSED_RECORDS {
+            bytes += instance.service().len() + "_._tcp".len() + DOMAIN_BYTES;
+        }
         bytes > UDP_RECORD_BYTES
     });
     located.into_iter().map(|(_, instance, _)| instance).collect()
