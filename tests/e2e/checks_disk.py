@@ -178,16 +178,19 @@ def full_during_election(ctx):
     eventually(lambda: all(health(ctx, member) == '{"health":"true"}' for member in rest), 10, "the alarm ends")
 
 
-@check("disk-nearly-full-frees-its-log", timeout=200)
+@check("disk-nearly-full-frees-its-log", timeout=300)
 def renewals_free_the_log(ctx):
-    """Less than half of the reserve is free, and the renewals are several times as large as that."""
-    (member,) = disk_cluster(ctx, size=1, extra=["--history-bytes=100000", "--v3-history-bytes=100000"])
+    """Less than half of the reserve is free. At 1 MB per second, the renewals would use that up within a minute."""
+    (member,) = ctx.static_cluster(1, start=False, extra=[f"--disk-reserve-bytes={128 * MIB}", "--history-bytes=100000", "--v3-history-bytes=100000"])
+    give_own_disk(ctx, member, 200)
+    ctx.wait_healthy([member.start()])
     ctx.put(member, "/announce/web", "first", ttl=600)
-    fill(member, RESERVE_MIB * 0.45)
+    fill(member, 60)
     eventually(lambda: "NOSPACE" in health(ctx, member), 10, "the alarm")
-    for number in range(RESERVE_MIB * 1500):
-        ctx.put(member, "/announce/web", f"{number} {'v' * 1000}", ttl=600)
-        time.sleep(0.003)
+    began = time.monotonic()
+    for number in range(13_000):
+        ctx.put(member, "/announce/web", f"{number} {'v' * 4000}", ttl=600)
+        time.sleep(max(0, began + number * 0.004 - time.monotonic()))
 
 
 @check("disk-without-inodes")

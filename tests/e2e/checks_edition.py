@@ -131,8 +131,10 @@ def lose_and_restore(ctx, package):
     root = ctx.dir / "debian"
     succeed(ctx, "dpkg-deb", "--extract", package, root)
     for library in re.findall(r"(/\S+) \(0x", ctx.run("ldd", root / "usr/bin/quorate").stdout):
-        (root / library[1:]).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(library, root / library[1:])
+        # Without ld.so.conf, the library of a compiler outside the system needs one of the default directories.
+        place = root / (library[1:] if re.match(r"(/usr)?/lib", library) else f"lib/{library.rpartition('/')[2]}")
+        place.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(library, place)
     (root / "tmp").mkdir()
     enter, programs = ["unshare", f"--root={root}", "--wd=/"], "/usr/lib/quorate/etcd3"
     ports = {f"m{number}": (free_port(), free_port()) for number in (1, 2, 3)}

@@ -153,6 +153,8 @@ def run_cluster(ctx, packages):
     serve_names(network, n1)
 
     firewall(network, n1)
+    for old in (n2, n4):
+        old.run("systemctl stop quorate")
     restore_service(n1)
     n1.run("dpkg --remove quorate; ! systemctl is-active quorate; test -d /var/lib/quorate/member", timeout=180)
     expect(n1.try_run("systemctl is-active quorate-archive").returncode != 0, "the archiver runs without its package")
@@ -233,7 +235,7 @@ def completely(ctx):
     names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
     names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "checks_fleet_clients.py", "../hosts/recipes.py")
-    names += ("checks_lock_queues.py", "../hosts/locks.py", "checks_after_recovery.py")
+    names += ("checks_lock_queues.py", "../hosts/locks.py", "checks_after_recovery.py", "checks_shared_teams.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust.
     manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)

@@ -142,8 +142,7 @@ def data_dir_in_use(ctx):
 
 @check("data-dir-of-another-cluster")
 def data_dir_of_another_cluster(ctx):
-    """A member with the data of another cluster continues with them, like an etcd, and does not affect the members at the
-    addresses in `-initial-cluster`."""
+    """A member with the data of another cluster keeps it, and does not affect the members at the addresses in `-initial-cluster`."""
     (stranger,) = ctx.static_cluster(size=1, token="another")
     ctx.put(stranger, "/of", "another cluster")
     stranger.stop()
@@ -151,8 +150,9 @@ def data_dir_of_another_cluster(ctx):
     members[0].stop()
     index = members[0].argv.index("--data-dir") + 1
     members[0].argv[index] = stranger.data
-    ctx.wait_healthy([members[0].start()])
-    expect_equal(ctx.get(members[0], "/of").node["value"], "another cluster", "/of")
+    ctx.expect_refusal(members[0].start(), "cluster")
+    ctx.wait_healthy([stranger.start()])
+    expect_equal(ctx.get(stranger, "/of").node["value"], "another cluster", "/of")
     for member in members[1:]:
         answer = ctx.get(member, "/of")
         expect_equal(answer.status, 404, f"/of on {member.name}")

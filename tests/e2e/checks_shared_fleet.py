@@ -82,7 +82,7 @@ def disk_stays_full(ctx):
         ctx.succeed(full.prefix, "etcdctl set /local 1 --ttl 60")
         expect_equal(services(), before, "the services of the machine")
         expect_equal(full.output().count("forwarding the clients"), turn, "the number of detours")
-        ctx.succeed(full.prefix, f"(quorate status || true) | grep '{full.name}: its disk is full'")
+        ctx.succeed(full.prefix, f"(quorate status || true) | grep '{full.name}.*its disk is full'")
         free_disk(full)
         wait_for(lambda: full.output().count("has caught up, and serves") == turn, "the end of the detour")  # noqa: B023
     expect_equal([program.name for program in running if not program.alive], [], "the commands that have ended")

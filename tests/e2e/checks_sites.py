@@ -41,8 +41,8 @@ LASTING = {
 
 # The commands that end by themselves. A group stands for all its commands.
 BRIEF = {
-    "": "backup cert changes check completion config demo healing health import launchers limit man recover restore services "
-    "status swap undo utl version",
+    "": "backup cert changes check completion config demo healing health import launchers limit man recover reset-password restore "
+    "services status swap undo utl version",
     "ctl": "alarm auth compaction completion defrag del endpoint get member move-leader put role snapshot txn upgrade user version",
     "ctl lease": "grant list revoke timetolive",
     "v2": "auth backup completion get help ls man member mk mkdir rm rmdir role set setdir tree update updatedir upgrade user",

@@ -19,6 +19,10 @@ impl ExactlyOnce {
 
     /// Call when the first member applies an event.
     pub fn applied(&mut self, event: &Event) {
+        // The heartbeats of `world::services` repeat their values.
+        if event.node.key().starts_with(b"/services/") {
+            return;
+        }
         let unique = |value: &Bytes| !value.is_empty() && !event.action.removes() && !event.refresh;
         let Some(value) = event.node.value().map(Bytes::copy_from_slice).filter(unique) else { return };
         assert!(self.requested.contains(&value), "no client requested this: {event:?}");
