@@ -74,10 +74,11 @@ async fn stop_if_copied(
     config: &Config,
 ) {
     let (id, summary) = (handle.status().id, handle.summary());
-    let mut urls = summary.members.get(&id).map_or_default(|own| own.peer_urls.clone());
+    let own = summary.member_infos.get(&id).filter(|_| !is_recovered);
+    let mut urls = own.map_or_default(|own| own.peer_urls.clone());
     // Nobody refuses a copy of the only voter. Its original may only have been cut off at this start.
-    let is_voter = summary.member_infos.get(&id).is_some_and(|own| !own.standby);
-    let keeps_asking = !is_recovered && is_voter && has_one_voter(&summary) && urls != config.own_peer_urls();
+    let is_voter = own.is_some_and(|own| !own.standby);
+    let keeps_asking = is_voter && has_one_voter(&summary) && urls != config.own_peer_urls();
     loop {
         if let Some(url) = peers.find_copy(&urls).await {
             let _ = driver
