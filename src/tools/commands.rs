@@ -150,8 +150,9 @@ fn head() -> String {
         _ = writeln!(text, "  quorate {usage:<24}{summary}");
     }
     text + "\nquorate help COMMAND describes a command.\n\n\
-            Machines form a cluster with -discovery URL -peer-addr auto. Any running Quorate outside of\n\
-            that cluster returns such a URL with a new token: curl 'http://HOST:4001/new?size=3'\n"
+            Machines form a cluster with -discovery URL -peer-addr auto. Any running\n\
+            Quorate outside of that cluster returns such a URL, with a new token:\n  \
+            curl 'http://HOST:4001/new?size=3'\n"
 }
 
 fn describe_all() -> clap::Command {
