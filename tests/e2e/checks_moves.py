@@ -380,7 +380,8 @@ def upgrade_and_back(ctx):
     wait_for_log([first], WAITING)
     first.kill()
     first.argv[0] = ctx.programs["quorate"]
-    expect_one_cluster(fleet, [first.start(), fleet.create().start(), fleet.create().start()])
+    # One machine of the older release keeps the cluster at its command version.
+    expect_one_cluster(fleet, [first.start(), fleet.create().start(), fleet.create(program=ctx.programs["older"]).start()])
     for machine in fleet.machines:
         machine.stop()
         machine.argv[0] = ctx.programs["older"]

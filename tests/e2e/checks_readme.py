@@ -54,9 +54,9 @@ def cluster(ctx):
 
     def keep_running(name, number, commands):
         """The end of the shell ends its jobs."""
-        argv = shell(number, f"{commands}\necho typed; wait")
+        argv = shell(number, f"{commands}\necho typed $?; wait")
         terminal = start(ctx, name, "unshare", "--pid", "--kill-child", *argv, env=shell_settings(ctx))
-        eventually(lambda: "typed" in terminal.output(), PATIENCE, f"the commands of {name} have run")
+        eventually(lambda: "typed 0" in terminal.output(), PATIENCE, f"the commands of {name} have run")
         return terminal
 
     token = re.search(r"http://\S+/([0-9a-f]{32})", keep_running("service", 4, prepare).output())[1]

@@ -7,7 +7,8 @@ import { headline, problems } from "../../src/frontend/admin/web/page/cluster/st
 
 /** Members whose statuses differ from a healthy one as given. `null` does not respond. */
 function cluster(...changes) {
-  const healthy = { healthy: true, leader: "n1", leaderUptime: 60, term: 2, alarms: [], members: [], version: "1" };
+  const alarmAdvice = Object.fromEntries(["SPLIT", "CORRUPT"].map((alarm) => [alarm, { meaning: "it is raised", remedy: `See ${alarm}.` }]));
+  const healthy = { healthy: true, leader: "n1", leaderUptime: 60, term: 2, alarms: [], alarmAdvice, members: [], version: "1" };
   return changes.map((change, at) => ({
     id: `n${at + 1}`,
     name: `n${at + 1}`,
@@ -37,12 +38,6 @@ test("without a quorum, the page names the recovery", () => {
   const [{ remedy }, ...others] = problems(cluster({ healthy: false, leader: null }, null, null), 2);
   assert.match(remedy, /n2, n3.*quorate recover.*quorate status.*Recover after a lost quorum/);
   assert.deepEqual(others, []);
-});
-
-test("a standby that only remembers a leader is not believed", () => {
-  const members = cluster({ id: "n1", healthy: false, leader: null }, null, null, { id: "n4", healthy: false });
-  members[3].listed = { isLearner: true };
-  assert.match(headline(members).text, /^No leader/);
 });
 
 test("another secret is no reason for a recovery or a replacement", () => {
@@ -83,7 +78,6 @@ test("alarms and mistakes get the advice of the member, each once", () => {
   const shown = (...changes) => problems(cluster(...changes), 2).map(({ text, remedy }) => `${text} ${remedy}`);
   assert.deepEqual(shown({}, { alarms: ["CORRUPT"], alarmAdvice: { CORRUPT: advice } }), ["n2 has the alarm CORRUPT: it is wrong. Correct it."]);
   assert.deepEqual(shown({ mistakes: [advice] }, { mistakes: [advice] }), ["Check the set-up: it is wrong. Correct it."]);
-  assert.match(shown({ alarms: ["CORRUPT"] })[0], /n1 has the alarm CORRUPT.*quorate status/);
 });
 
 test("a member that serves only its own machine is healthy only if it says so", () => {

@@ -82,11 +82,19 @@ fn both_tools_do_the_same() {
     let silent_server = format!("http://{}", listener.local_addr().unwrap());
     let real = Side { tool: REAL, etcd: &for_real, member_id: &real_id };
     let ours = Side { tool: OURS, etcd: &for_ours, member_id: &our_id };
-    let (expected, got) = std::thread::scope(|scope| {
+    let (mut expected, got) = std::thread::scope(|scope| {
         let real = scope.spawn(|| run_all(&real, &servers, &silent_server));
         let ours = scope.spawn(|| run_all(&ours, &servers, &silent_server));
         (real.join().unwrap(), ours.join().unwrap())
     });
+    // Quorate's default reads need a quorum, so our tool also names the way to read without one.
+    for (line, outcome) in &mut expected {
+        let lacks_quorum =
+            ["has no leader\n", "exceeded header timeout\n"].iter().any(|end| outcome.stderr.contains(end));
+        if line.ends_with("get /a") && lacks_quorum && outcome.code == Some(4) {
+            outcome.stderr += "--quorum=false reads the data of one member, which may be outdated\n";
+        }
+    }
     let differences: Vec<String> = expected
         .iter()
         .zip(&got)
