@@ -30,7 +30,7 @@ const RESERVED_DESCRIPTORS: u64 = 1024;
 const MONITORS_MAX: u32 = 64;
 
 /// Serves clients on all listeners until `shutdown` is ready. Then it stops accepting connections,
-/// ends watches, waits for requests in flight for at most [`ServeConfig::shutdown_grace`], and
+/// ends watches, waits for requests in flight for at most [`Timeouts::shutdown_grace`](crate::frontend::Timeouts::shutdown_grace), and
 /// returns. Needs a tokio runtime with timers and I/O.
 pub fn serve(
     listeners: Vec<Listener>,
