@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate::internals::frontend::testing;
 use quorate::internals::replica::{
-    CommandVersions, Effect, Input, LogPosition, MemberInfo, Outgoing, Recovered, Replica, ReplicaConfig,
-    Reply, State, Thresholds, Token,
+    BASELINE_VERSION, CommandVersions, Effect, Founding, Input, LogPosition, MemberInfo, Outgoing, Recovered,
+    Replica, ReplicaConfig, Reply, State, Thresholds, Token,
 };
 use quorate::internals::store::{
     ClusterTime, Command, Event, HistoryLimits, Key, Outcome, Store, WatcherHub,
@@ -120,8 +120,9 @@ impl Trio {
             };
             let mut state = State::founding(7, infos(), LIMITS);
             state.store.start_v3();
-            // Without a version, writes would wait for the members' announcements.
-            state.enabled_version = 1;
+            // Writes would otherwise wait for the end of the bootstrap.
+            (state.command_version, state.enabled_version) = (BASELINE_VERSION, BASELINE_VERSION);
+            state.foundings = vec![Founding { value: 1, ..Founding::default() }].into();
             let recovered = Recovered {
                 state,
                 base: LogPosition::FOUNDING,
