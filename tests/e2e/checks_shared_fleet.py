@@ -95,6 +95,8 @@ def behind_proxies(ctx, start_proxy):
     wait_for(lambda: ctx.run(*ctl, "put", "/watched", "first").returncode == 0, "a write through a proxy")
     running = [
         start(ctx, "watch", *ctl, "watch", "--rev=1", "/watched"),
+        # This command uses the client of the crate.
+        start(ctx, "follow", ctl[0], "follow", *ctl[2:], "/followed/", "--", "cat"),
         start(ctx, "lock", *ctl, "lock", "--ttl", "10", "/lock", "sleep", "600"),
         start(ctx, "announce", *ctl, "announce", "/services/web/1", "10.0.0.7:80", "--ttl", "10"),
     ]
@@ -112,6 +114,8 @@ def behind_proxies(ctx, start_proxy):
             done = ctx.run(*ctl, "put", "/watched", f"without {dead.name}")
             expect_equal(done.returncode, 0, f"exit code of a write without {dead.name} ({done.stderr})")
         wait_for_log(running[:1], f"without {dead.name}")
+        ctx.run(*ctl, "put", f"/followed/{dead.name}", f"10.0.1.{dead.name[1:]}:80")
+        wait_for_log(running[1:2], "10.0.1." + dead.name[1:])
         ctx.wait_healthy([dead.start()], PATIENCE)
         expect_equal(owned(dead), before, f"the lock and the service after the death of {dead.name}")
     expect_equal([program.name for program in running if not program.alive], [], "the commands that have ended")

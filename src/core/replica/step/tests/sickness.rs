@@ -109,10 +109,13 @@ fn renewal_precedes_expiry(command: Command) {
     let mut net = Net::founded(1..=1);
     net.step(1, Input::Write { token: Token(1), command: set("/a", 0, Some(300)) });
     net.slow.insert(1);
-    net.step(1, Input::Write { token: Token(2), command: set("/other", 0, None) });
+    // These fill the window.
+    for _ in 0..8 {
+        net.step(1, Input::Write { token: Token(2), command: set("/other", 1 << 20, None) });
+    }
     net.step(1, Input::Write { token: Token(3), command });
     net.now += Duration::from_millis(350);
-    net.run(10);
+    net.run(20);
     let replaced = |reply: &Reply| matches!(reply, Reply::Write { token: Token(3), result: Ok(event), .. } if event.prev_node.is_some());
     assert!(has_key(&net, 1, "/a") && net.replies.iter().any(|(_, reply)| replaced(reply)));
     net.run(50);
