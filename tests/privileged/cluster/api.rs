@@ -106,6 +106,9 @@ impl Api {
         };
         let response = request.send().await.map_err(no_response)?;
         let status = response.status().as_u16();
+        if status == 507 {
+            self.history.note_refusal();
+        }
         let index =
             response.headers().get("X-Etcd-Index").and_then(|index| index.to_str().ok()?.parse().ok());
         let text = response.text().await.map_err(no_response)?;

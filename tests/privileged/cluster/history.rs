@@ -51,6 +51,8 @@ pub struct History {
     violations: Mutex<Vec<String>>,
     /// When processes of members were started.
     starts: Mutex<Vec<u64>>,
+    /// When writes were refused for lack of space.
+    refusals: Mutex<Vec<u64>>,
     /// When each keep-alive was sent, and when it ended.
     keep_alives: Mutex<Vec<(u64, u64)>>,
     faults: AtomicU64,
@@ -65,6 +67,7 @@ impl History {
             received: Mutex::default(),
             violations: Mutex::default(),
             starts: Mutex::default(),
+            refusals: Mutex::default(),
             keep_alives: Mutex::default(),
             faults: AtomicU64::new(0),
             values: AtomicU64::new(1),
@@ -82,6 +85,14 @@ impl History {
 
     pub fn has_start_between(&self, from: u64, to: u64) -> bool {
         self.starts.lock().unwrap().iter().any(|at| (from..=to).contains(at))
+    }
+
+    pub fn note_refusal(&self) {
+        self.refusals.lock().unwrap().push(self.now());
+    }
+
+    pub fn last_refusal_between(&self, from: u64, to: u64) -> Option<u64> {
+        self.refusals.lock().unwrap().iter().copied().filter(|at| (from..=to).contains(at)).max()
     }
 
     /// A keep-alive that was sent at this time has ended.

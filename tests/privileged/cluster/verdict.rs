@@ -249,7 +249,7 @@ fn time_without_leader(writes: &[u64], from: u64, to: u64) -> u64 {
 
 /// When a leader may last have restarted a TTL: after an outage, because a member that had just started voted
 /// for it, or because the leader before may have left early acknowledgements open. A leader that fails
-/// directly after an outage leaves the restart to the next one.
+/// directly after an outage leaves the restart to the next one. Refused renewals are an outage, however short.
 fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64> {
     let gaps = || writes.windows(2).filter(|pair| pair[1] - pair[0] > WRITE_GAP_MAX);
     let mut restarts = gaps().filter(|gap| {
@@ -262,7 +262,10 @@ fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64>
             || gaps().any(is_outage)
             || history.has_late_keep_alive(EARLY_ACK_MIN, settled, failed)
     });
-    restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1])
+    let after_gap =
+        restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1]);
+    let refused = history.last_refusal_between(lease.acknowledged, lease.seen);
+    after_gap.max(refused.and_then(|refused| writes.iter().copied().find(|written| *written > refused)))
 }
 
 fn check_late_expiry(history: &History, calls: &[Call], leases: &[Lease]) {
