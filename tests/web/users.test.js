@@ -86,6 +86,7 @@ async function seeSecret(page) {
 /** From this call on, no view shows that key, not even for a moment. */
 async function expectNoSecret(page, begin) {
   await page.evaluate(() => {
+    window.hasLeaked = false;
     new MutationObserver(() => {
       window.hasLeaked ||= /secret|services\/db/.test(document.body.textContent);
     }).observe(document.body, { childList: true, characterData: true, subtree: true });
