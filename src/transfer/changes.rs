@@ -1,6 +1,6 @@
 //! Describes a revision for an operator who looks for a mistake.
 
-use crate::store::v3::{KeyRange, Revision};
+use crate::store::v3::{Event, KeyRange, Revision};
 use serde::{Deserialize, Serialize};
 
 /// A longer key is cut, in bytes.
@@ -27,8 +27,15 @@ impl Change {
         range: &KeyRange,
         may_read: impl Fn(&[u8]) -> bool,
     ) -> Option<Self> {
-        let origin = &revision.origin;
-        let mut events = revision.events(range).filter(|event| may_read(event.node().key())).peekable();
+        Self::of_events(revision, revision.events(range).filter(|event| may_read(event.node().key())))
+    }
+
+    /// Describes some events of a revision. `None` if there are none.
+    pub(crate) fn of_events<'a>(
+        revision: &Revision,
+        events: impl Iterator<Item = Event<'a>>,
+    ) -> Option<Self> {
+        let (origin, mut events) = (&revision.origin, events.peekable());
         let first_key = show_key(events.peek()?.node().key());
         let mut kinds = events.map(|event| match (event.before, event.after) {
             (None, _) => "create",

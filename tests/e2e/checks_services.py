@@ -6,7 +6,7 @@ import gateway
 import lookups
 from checking import MOUNTS, check, eventually, expect, expect_equal
 from cluster import ROOT
-from operating import PATIENCE
+from operating import PATIENCE, Client
 
 SICK = '{"since":"2020-05-01T14:30:00Z","reason":"no route\\u001b[2J"}'
 
@@ -97,6 +97,21 @@ def short_history(ctx):
 def look_ups(ctx):
     """A short run of lookups.py. The outage is still longer than the TTL."""
     ctx.note(lookups.run(ctx, outage=lookups.TTL, is_strict=False))
+
+
+@check("services-find-the-reasons-of-one-revision")
+def reasons_of_one_revision(ctx):
+    """One command has removed the reasons of several instances and services."""
+    [member] = ctx.static_cluster(size=1)
+    names = ["web/1", "web/2", "db/1"]
+    reasons = [f"/services/{name.replace('/', '/_down/')}" for name in names]
+    for name, reason in zip(names, reasons, strict=True):
+        ctx.put(member, f"/services/{name}", "10.0.0.1:80")
+        ctx.http("DELETE", member.key(f"/services/{name}"))
+        ctx.put(member, reason, json.dumps({"reason": name}))
+    Client(member).v3("kv/txn", success=[{"request_delete_range": {"key": gateway.b64(reason)}} for reason in reasons])
+    rows = instances(services(ctx, member, "--json"))
+    expect_equal([rows[name]["lastLoss"]["reason"] for name in names], names, "the last reasons")
 
 
 @check("services-keep-the-last-reason")

@@ -16,7 +16,7 @@ use crate::v2_client::form;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -34,7 +34,7 @@ pub(super) async fn read(
 ) -> Result<(History, u64), Failure> {
     let now_ms = page(&mut remote, Page::EMPTY).await?.now_ms();
     let period = now_ms.saturating_sub(time.as_millis().try_into().unwrap_or(u64::MAX))..now_ms;
-    let changes = changes(&mut remote, prefix.as_str(), period.start, revision).await?;
+    let changes = changes(&mut remote, &form([("prefix", prefix.as_str())]), period.start, revision).await?;
     // This comes second, because the history gets shorter at its old end.
     let oldest = page(&mut remote, "after=0").await?;
     let mut begins_ms = period.start;
@@ -75,11 +75,10 @@ async fn ends_of_reasons(
     let Some(first_ms) = removals.values().map(|event| event.time_ms).min() else { return Ok(found) };
 
     // v2 hides the reasons from a list of the prefix.
-    let keys = removals.keys().map(|instance| prefix.key(instance));
-    let directories: BTreeSet<String> =
-        keys.filter_map(|key| Some(format!("{}/{DOWN}/", key.rsplit_once('/')?.0))).collect();
-    for directory in directories.into_iter().chain(prefix.outside_reasons()) {
-        for change in changes(remote, &directory, first_ms, last).await? {
+    let inside = form([("prefix", prefix.as_str()), ("directory", DOWN)]);
+    let outside = prefix.outside_reasons().map(|reasons| form([("prefix", reasons.as_str())]));
+    for filter in std::iter::once(inside).chain(outside) {
+        for change in changes(remote, &filter, first_ms, last).await? {
             if let Some(Entry::Down(instance)) = prefix.entry(change.first_key.as_bytes())
                 && let Some(time_ms) = change.time_ms.filter(|_| change.kind != "create")
                 && removals.get(&instance).is_some_and(|removal| removal.time_ms <= time_ms)
@@ -115,14 +114,14 @@ async fn last_reasons(
     stream::iter(ends).map(read).buffer_unordered(PARALLEL_READS).filter_map(ready).collect().await
 }
 
-/// The revisions that have created or removed keys of the prefix, oldest first.
+/// The revisions that have created or removed keys that pass the filter, oldest first.
 async fn changes(
     remote: &mut Remote,
-    prefix: &str,
+    filter: &str,
     after_ms: u64,
     last: i64,
 ) -> Result<Vec<Change>, Failure> {
-    let filter = format!("{}&before={}", form([("prefix", prefix)]), last.saturating_add(1));
+    let filter = format!("{filter}&before={}", last.saturating_add(1));
     let mut position = format!("after=0&afterMs={after_ms}");
     let mut changes = Vec::new();
     loop {

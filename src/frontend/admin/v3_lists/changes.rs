@@ -7,6 +7,7 @@ use crate::store::Store;
 use crate::store::v3::{KeyRange, Revision};
 use crate::transfer::changes::Change;
 use serde_json::{Value, json};
+use std::iter::once;
 use std::sync::Arc;
 
 /// Number of changes on a page for `quorate changes`, which reads all pages.
@@ -17,8 +18,16 @@ const FORWARD_PAGE_LEN: usize = 5_000;
 pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now_ms: u64) -> Value {
     let history = store.revisions();
     let keys = KeyRange::prefix(query.prefix.clone().into());
-    let describe = |revision: &Arc<Revision>| {
-        Change::of(revision, &keys, |key| permit.allows_range(Access::Read, key, b""))
+    let may_read = |key: &[u8]| permit.allows_range(Access::Read, key, b"");
+    let describe = |revision: &Arc<Revision>| -> Vec<Change> {
+        let Some(name) = &query.directory else {
+            return Vec::from_iter(Change::of(revision, &keys, may_read));
+        };
+        let events = revision.all_events_in(&keys).filter(|event| {
+            let node = event.node();
+            node.is_pair() && is_in_directory(node.key(), &query.prefix, name) && may_read(node.key())
+        });
+        events.take(FORWARD_PAGE_LEN).filter_map(|event| Change::of_events(revision, once(event))).collect()
     };
     let earliest = history.earliest_undoable();
     let before = query.before.unwrap_or(i64::MAX).min(store.revision() + 1);
@@ -31,19 +40,74 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now_ms: u64) -
         let after = after.max(earliest).max(by_time.unwrap_or(0));
         let revisions =
             history.iter_from(after.saturating_add(1)).take_while(|revision| revision.number < before);
-        let (items, last) = take(revisions.filter_map(describe), FORWARD_PAGE_LEN);
+        let (items, last) = take(revisions.flat_map(describe), FORWARD_PAGE_LEN);
         (items, last.map(|last| json!({"after": last, "before": before})))
     } else {
         let revisions = (earliest + 1..before).rev().map_while(|number| history.get(number));
-        let (items, last) = take(revisions.filter_map(describe), PAGE_LEN);
+        let (items, last) = take(revisions.flat_map(describe), PAGE_LEN);
         (items, last.map(|last| json!({"before": last})))
     };
     json!({"items": items, "next": next, "earliestRevision": earliest, "nowMs": now_ms})
 }
 
-/// Also returns the revision of the last item, if more follow.
-fn take(mut changes: impl Iterator<Item = Change>, count: usize) -> (Vec<Change>, Option<i64>) {
-    let items: Vec<Change> = changes.by_ref().take(count).collect();
-    let last = items.get(count - 1).filter(|_| changes.next().is_some()).map(|last| last.revision);
-    (items, last)
+/// Whether a key below `prefix` is directly in a directory called `name`. The rest of its path must not be hidden,
+/// because a request sees only the hidden names that it contains.
+fn is_in_directory(key: &[u8], prefix: &[u8], name: &[u8]) -> bool {
+    let mut segments = key[prefix.len()..].rsplit(|byte| *byte == b'/');
+    let is_visible = |segment: &[u8]| !segment.starts_with(b"_");
+    prefix.ends_with(b"/")
+        && segments.next().is_some_and(is_visible)
+        && segments.next() == Some(name)
+        && segments.all(is_visible)
+}
+
+/// Takes `count` items, and the others of the last revision. Also returns that revision, if more items follow.
+fn take(changes: impl Iterator<Item = Change>, count: usize) -> (Vec<Change>, Option<i64>) {
+    let mut changes = changes.peekable();
+    let mut items: Vec<Change> = changes.by_ref().take(count).collect();
+    let last = items.last().map(|last| last.revision);
+    items.extend(std::iter::from_fn(|| changes.next_if(|change| Some(change.revision) == last)));
+    (items, changes.peek().and(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_name_reveals_no_other_hidden_name() {
+        let table = [
+            ("/s/", "/s/web/_down/1", true),
+            ("/s/", "/s/_down/1", true),
+            ("/_s/", "/_s/a/b/_down/1", true),
+            ("/s/", "/s/web/1", false),
+            ("/s/", "/s/web/_down", false),
+            ("/s/", "/s/web/_down/a/1", false),
+            ("/s/", "/s/web/_down/_1", false),
+            ("/s/", "/s/_web/_down/1", false),
+            ("/s/_", "/s/_web/_down/1", false),
+        ];
+        for (prefix, key, is_listed) in table {
+            assert_eq!(is_in_directory(key.as_bytes(), prefix.as_bytes(), b"_down"), is_listed, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_page_ends_with_a_whole_revision() {
+        let page = |revisions: &[i64]| {
+            let (kind, first_key) = (String::new(), String::new());
+            let change = |&revision| Change {
+                revision,
+                time_ms: None,
+                user: None,
+                kind: kind.clone(),
+                keys: 1,
+                first_key: first_key.clone(),
+            };
+            let (items, last) = take(revisions.iter().map(change), 2);
+            (items.len(), last)
+        };
+        assert_eq!([page(&[]), page(&[1, 2]), page(&[1, 2, 2])], [(0, None), (2, None), (3, None)]);
+        assert_eq!([page(&[1, 2, 3]), page(&[1, 2, 2, 3])], [(2, Some(2)), (3, Some(2))]);
+    }
 }
