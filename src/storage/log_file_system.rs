@@ -252,9 +252,11 @@ impl Seek for LogFileReader {
 /// write zeros, and 512 KiB do not slow them down much.
 const ZEROS_AHEAD: usize = 512 << 10;
 
-/// The zeros of one system call. Linux creates pages of the cache as large as the write, and counts
-/// a whole page for each later append to it.
+/// The most zeros of one system call.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+
+/// The smallest page of the cache, in bytes.
+const PAGE_BYTES: usize = 4 << 10;
 
 /// Appends to a file of the log.
 pub(crate) struct LogFileWriter {
@@ -275,8 +277,11 @@ impl LogFileWriter {
         }
         let until = from.saturating_add(ZEROS_AHEAD).min(self.allocated);
         self.written_end = until.max(from);
-        let fill = |at: usize| self.file.inner.write_all_at(&ZEROS[..ZEROS.len().min(until - at)], at as u64);
-        let filled = (from..until).step_by(ZEROS.len()).try_for_each(fill);
+        // Linux creates pages of the cache as large as the write, and each later append dirties a whole
+        // page. So short appends get small pages.
+        let step = len.next_power_of_two().clamp(PAGE_BYTES, ZEROS.len());
+        let fill = |at: usize| self.file.inner.write_all_at(&ZEROS[..step.min(until - at)], at as u64);
+        let filled = (from..until).step_by(step).try_for_each(fill);
         // An error is harmless, because the zeros only make later fsyncs faster.
         if let Err(error) = filled {
             tracing::debug!(%error, "cannot fill the log with zeros");
