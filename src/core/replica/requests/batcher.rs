@@ -18,7 +18,7 @@
 //!
 //! Any other write is sent at once, together with the waiting renewals. And renewals do not wait if
 //! a commit takes half of that interval anyway: then the disks or the network limit the rate, and not the
-//! processors.
+//! processors. Nor do they wait while entries are rare ([`EntryRate`]), because no other renewal would join them.
 
 use std::time::Duration;
 
@@ -41,6 +41,31 @@ pub(crate) fn until_next_batch(last_entry: Duration, last_batch: Duration, now: 
     let next = last_entry + RENEWAL_INTERVAL.saturating_sub(SEND_AHEAD);
     let is_late = last_batch + SEND_AHEAD >= next && now < last_entry + RENEWAL_INTERVAL + SEND_AHEAD;
     (if is_late { last_batch + RENEWAL_INTERVAL } else { next }).saturating_sub(now)
+}
+
+/// Measures whether entries follow each other closely enough for renewals to wait.
+#[derive(Debug, Default)]
+pub(crate) struct EntryRate {
+    /// Entries since the last tick.
+    entries: u32,
+    /// Moving average of the entries in one [`RENEWAL_INTERVAL`].
+    per_interval: f64,
+}
+
+impl EntryRate {
+    /// Less than 1, because renewals that wait produce at most one entry in each interval.
+    const FREQUENT: f64 = 0.8;
+
+    pub(crate) fn on_entry(&mut self) {
+        self.entries = self.entries.saturating_add(1);
+    }
+
+    /// Returns whether entries are frequent. `tick` is the time since the last call.
+    pub(crate) fn tick(&mut self, tick: Duration) -> bool {
+        let latest = f64::from(std::mem::take(&mut self.entries)) * RENEWAL_INTERVAL.div_duration_f64(tick);
+        self.per_interval += (latest - self.per_interval) / 4.0;
+        self.per_interval >= Self::FREQUENT
+    }
 }
 
 /// Decides when the requests since the last batch are sent.
@@ -112,6 +137,19 @@ mod tests {
         for (last_batch, arrives, sent) in table {
             let wait = until_next_batch(entry, MS * last_batch, MS * arrives);
             assert_eq!(MS * arrives + wait, MS * sent, "{last_batch}, {arrives}");
+        }
+    }
+
+    #[test]
+    fn entries_are_frequent_from_about_one_in_each_interval() {
+        // Entries per second, and the least and the most of 1,000 ticks at which they are frequent.
+        for (per_second, ticks) in [(0, 0..=0), (50, 0..=10), (200, 990..=1_000), (5_000, 1_000..=1_000)] {
+            let (mut rng, mut rate) = (ChaCha8Rng::seed_from_u64(1), EntryRate::default());
+            let frequent = (0..1_000).filter(|_| {
+                (0..1_000).filter(|_| rng.random_ratio(per_second, 10_000)).for_each(|_| rate.on_entry());
+                rate.tick(MS * 100)
+            });
+            assert!(ticks.contains(&frequent.count()), "{per_second}");
         }
     }
 

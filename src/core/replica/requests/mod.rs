@@ -23,7 +23,7 @@ use crate::replica::failure::Failure;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::requests::backlog::Backlog;
-use crate::replica::requests::batcher::RENEWAL_INTERVAL;
+use crate::replica::requests::batcher::{EntryRate, RENEWAL_INTERVAL};
 use crate::replica::requests::load::{Load, Sample};
 use crate::replica::requests::pending::Pending;
 use crate::replica::requests::reads::Reads;
@@ -57,6 +57,7 @@ pub(crate) struct Requests {
     pending: Pending,
     backlog: Backlog,
     load: Load,
+    entry_rate: EntryRate,
     reads: Reads,
     /// Limits the uncommitted entries while this member leads. A follower measures it too, so that a new
     /// leader begins with the right limit.
@@ -71,6 +72,7 @@ impl Requests {
             pending: Pending::new(config.session),
             backlog: Backlog::new(config.election_timeout()),
             load: Load::new(),
+            entry_rate: EntryRate::default(),
             reads: Reads::new(config.session, config.tick),
             commit_window: Window::default(),
             next_own_number: 0,
@@ -217,6 +219,7 @@ impl Requests {
 
     pub(crate) fn on_entry_applied(&mut self, bytes: usize) {
         self.commit_window.on_completed(bytes);
+        self.entry_rate.on_entry();
     }
 
     /// How many more bytes of ordinary writes this leader may propose.
@@ -265,7 +268,8 @@ impl Requests {
     pub(crate) fn tick_windows(&mut self, node: &RaftNode, peers: &Peers, now: Duration) {
         let (config, status, links) = (node.config(), node.status(), peers.links());
         let commit = links.commit_time(status.leader, node.voters());
-        self.pending.set_groups_renewals(commit.is_none_or(|commit| commit < RENEWAL_INTERVAL / 2));
+        let is_fast = commit.is_none_or(|commit| commit < RENEWAL_INTERVAL / 2);
+        self.pending.set_groups_renewals(self.entry_rate.tick(config.tick) && is_fast);
         let at_leader = commit.map(|commit| (commit * 2).min(config.request_timeout));
         self.commit_window.tick(now, at_leader);
 

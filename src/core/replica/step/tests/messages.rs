@@ -482,12 +482,15 @@ fn a_commit_that_a_follower_waits_for_is_announced_at_once() {
 fn renewals_share_an_entry_after_a_delay_or_with_another_write() {
     let mut net = Net::founded(1..=3);
     let leader = net.leader();
-    net.silent.extend((1..=3).filter(|id| *id != leader));
     let set = |ttl| {
         let key = Key::parse(b"/k");
         let command = Command::Set { key, value: "v".into(), dir: false, ttl, refresh: false };
         Input::Write { token: Token(98), command }
     };
+    // Renewals wait only while entries are frequent.
+    (0..100).for_each(|_| net.step(leader, set(None)));
+    net.run(1);
+    net.silent.extend((1..=3).filter(|id| *id != leader));
     let entries = |net: &Net| net.members[&leader].log_entries().len();
     let before = entries(&net);
     for gone in [1, 2, 2] {
@@ -503,6 +506,20 @@ fn renewals_share_an_entry_after_a_delay_or_with_another_write() {
     assert_eq!(entries(&net), before + 3);
     net.step(leader, set(None));
     assert_eq!(entries(&net), before + 4);
+}
+
+#[test]
+fn rare_renewals_do_not_wait() {
+    let mut net = Net::founded(1..=3);
+    let leader = net.leader();
+    net.silent.extend((1..=3).filter(|id| *id != leader));
+    let before = net.members[&leader].log_entries().len();
+    for sent in 1..=3 {
+        let (key, ttl) = (Key::parse(b"/k"), Some(60_000));
+        let command = Command::Set { key, value: "v".into(), dir: false, ttl, refresh: false };
+        net.step(leader, Input::Write { token: Token(98), command });
+        assert_eq!(net.members[&leader].log_entries().len(), before + sent);
+    }
 }
 
 /// Starts the only voter of a cluster with a standby. It would otherwise wait for its first survey.
