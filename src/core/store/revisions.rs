@@ -280,7 +280,7 @@ impl Revisions {
         (skipped < self.kept.len()).then(|| self.kept.focus().narrow(skipped..)).into_iter().flatten()
     }
 
-    /// The kept revisions from `number` on that may have changed one of the keys, in order.
+    /// The kept revisions from `number` on that may have changed one of the keys, hidden or not, in order.
     pub fn changes_of<'a>(
         &'a self,
         keys: &'a KeyRange,
@@ -305,7 +305,10 @@ impl Revisions {
         let (block, end) = self.block_at(number);
         let Some((first, index)) = block else {
             let revisions = self.between(number, end);
-            return (revisions.filter(|revision| revision.events(keys).next().is_some()).collect(), end);
+            return (
+                revisions.filter(|revision| revision.all_events_in(keys).next().is_some()).collect(),
+                end,
+            );
         };
         let offsets = index.find(keys, |location| self.event_at(first, location).node().key());
         let revisions = offsets.into_iter().map(|offset| self.in_block(first, offset));

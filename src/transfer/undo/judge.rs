@@ -107,8 +107,9 @@ fn changes_after_preview<'a>(store: &Store, steps: &'a Steps) -> (BTreeSet<&'a [
         return (BTreeSet::new(), false);
     };
     let keys = KeyRange::new(first.to_vec().into(), [last, &b"\0"[..]].concat().into());
-    let events =
-        store.revisions().iter_from(since.saturating_add(1)).flat_map(|later| later.all_events_in(&keys));
+    // The earlier batches are in the history too, so a scan of it would make an undo quadratic.
+    let revisions = store.revisions().changes_of(&keys, since.saturating_add(1));
+    let events = revisions.flat_map(|later| later.all_events_in(&keys));
     let changed = events.filter_map(|event| {
         seen.get_key_value(event.node().key())
             .filter(|(_, seen)| event.revision > **seen)
