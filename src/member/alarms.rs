@@ -39,6 +39,8 @@ pub(crate) struct Alarms {
     pub split: AtomicBool,
     /// Clients should go to another member. Health checks name the cause instead.
     pub cut_off: watch::Sender<bool>,
+    /// The cluster copies an etcd.
+    pub migrating: watch::Sender<bool>,
     /// Closed while keep-alives have a long backlog.
     pub grants: GrantGate,
     /// Set when this member knows a leader for the first time since its start.

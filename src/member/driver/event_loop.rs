@@ -36,6 +36,7 @@ use crate::text::setting::Remedy;
 use futures_util::FutureExt as _;
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -407,6 +408,8 @@ impl Driver {
 
         // These steps need the state that the effects have published.
         self.publisher.answer_readers(&self.replica, &self.context);
+        let is_migrating = self.replica.state().is_migrating();
+        self.context.alarms.migrating.send_if_modified(|known| replace(known, is_migrating) != is_migrating);
         if self.replica.has_keys() {
             self.notify_range_watchers(revisions);
             self.checkpoint_if_due();

@@ -158,6 +158,12 @@ impl Handle {
         self.0.running.wait().await.alarms.stopped.wait().await.clone()
     }
 
+    /// Waits until the cluster copies an etcd.
+    pub(crate) async fn migrating(&self) {
+        // This handle keeps the sender, so there is no error.
+        _ = self.0.running.wait().await.alarms.migrating.subscribe().wait_for(|migrates| *migrates).await;
+    }
+
     /// Waits until this member has been cut off from its cluster for some time after this call.
     pub(crate) async fn cut_off_for(&self, time: Duration) {
         let mut cut_off = self.0.running.wait().await.alarms.cut_off.subscribe();

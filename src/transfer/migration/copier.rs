@@ -34,7 +34,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How often a member checks whether it must copy, and how long a copier waits for a change.
+/// How often a member of a migrating cluster checks whether it must copy, and how long a copier waits for a change.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Pause after a failure.
@@ -94,6 +94,7 @@ enum CopyError {
 /// contains the files of the client port.
 pub(crate) async fn run(member: Handle, tls: TlsFiles) {
     loop {
+        member.migrating().await;
         sleep(INTERVAL).await;
         let status = member.status();
         let leads = status.is_leader();

@@ -45,6 +45,7 @@ impl Forwarder {
         let migration = || member.summary().migration.clone().filter(|migration| !migration.is_finished());
         let probe = async {
             loop {
+                member.migrating().await;
                 if let Some(Ok(etcd)) =
                     migration().map(|migration| self.etcd(&migration.from, &migration.authorization))
                 {
@@ -57,6 +58,7 @@ impl Forwarder {
             loop {
                 let is_complete = migration().is_some_and(|migration| migration.is_complete);
                 self.add_index(is_complete.then(|| member.summary().index));
+                member.migrating().await;
                 sleep(SAMPLE_INTERVAL).await;
             }
         };
