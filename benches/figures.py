@@ -140,6 +140,14 @@ def common_caption() -> str:
     return captions["v3"]
 
 
+def usual_fleet() -> str:
+    """The costs of a heartbeat in a small fleet, with the caption of their report."""
+    report = block("heartbeats.md", "usual-fleet")
+    rows = (row[:3] for row in tables.rows_of(report) if row[0].startswith("CPU time per heartbeat"))
+    head = ("[1,000 services](benches/results/heartbeats.md#a-fleet-of-the-usual-size) with set --ttl 60", *tables.COMPARED[1:])
+    return f"{report.strip().splitlines()[0]}\n\n{tables.table(head, rows)}"
+
+
 def readme(groups: dict[str, list[Row]]) -> str:
     """The README with the figures of the reports."""
     minutes = {command: number(time) for command, time, _ in tables.rows_of(block("build.md", "build"))[2:]}
@@ -153,6 +161,7 @@ def readme(groups: dict[str, list[Row]]) -> str:
         for row in group
     )
     page = tables.with_block(README.read_text(encoding="utf-8"), "build", times)
+    page = tables.with_block(page, "usual-fleet", usual_fleet())
     return tables.with_block(page, "figures", f"{common_caption()}\n\n{tables.table(tables.COMPARED, rows)}")
 
 

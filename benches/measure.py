@@ -86,6 +86,8 @@ MEASUREMENTS = {
     "leases": Measurement(
         "heartbeats.md", tables.heartbeats, network("heartbeats,sizes=10000/20000/40000/60000/100000/200000/300000"), ETCD_V3
     ),
+    "usual-fleet": Measurement("heartbeats.md", tables.usual_fleet, 'python3 benches/usual_fleet.py --quorate "$quorate"', ETCD_V2),
+    "commands": Measurement("v3-api.md", tables.commands, 'python3 benches/commands.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
     "ttl-keys": Measurement("heartbeats.md", tables.heartbeats, network("heartbeats-v2,sizes=10000/100000"), ETCD_V2),
     "region": Measurement("network.md", tables.region, network("cloud"), ETCD_V3),
     "distances": Measurement("network.md", tables.distances, network("five150 leader-slow one-link bulk-follower"), ETCD_V3),

@@ -141,8 +141,8 @@ class Member:
         return int(re.findall(r"^write_bytes: (\d+)", Path(f"/proc/{self.pid}/io").read_text(), re.MULTILINE)[0])
 
     def processor_seconds(self) -> float:
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        # The clock that `clock_getcpuclockid` returns. /proc counts only hundredths of a second.
+        return time.clock_gettime(~self.pid << 3 | 2)
 
 
 @contextlib.contextmanager

@@ -182,6 +182,43 @@ def heartbeats(output: str) -> str:
     return table(head, rows)
 
 
+def paired(etcd: Sequence[float], quorate: Sequence[float], form: str) -> tuple[str, str, str]:
+    """The medians of both servers, and that of Quorate's ratios to etcd within each round."""
+    ratio = statistics.median(ours / theirs for theirs, ours in zip(etcd, quorate, strict=True))
+    return form.format(statistics.median(etcd)), form.format(statistics.median(quorate)), f"{ratio:.2f}"
+
+
+def usual_fleet(output: str) -> str:
+    def row(title: str, phase: str, name: str, form: str) -> Sequence[str]:
+        etcd, quorate = ([run[phase][name] for run in objects(output) if run["server"] == server] for server in COMPARED[1:])
+        return title, *paired(etcd, quorate, form)
+
+    return table((*COMPARED, "ratio"), [
+        row("CPU time per heartbeat", "plain", "cpu_us", "{:,.0f} µs"),
+        row("written to disk per heartbeat", "plain", "disk_bytes", "{:,.0f} bytes"),
+        row("latency, median", "plain", "median_ms", "{:.2f} ms"),
+        row("latency, 99th percentile", "plain", "p99_ms", "{:.2f} ms"),
+        row("CPU time per second without requests", "idle", "cpu_us", "{:,.0f} µs"),
+        row("CPU time per heartbeat with a login", "login", "cpu_us", "{:,.0f} µs"),
+        row("latency with a login, median", "login", "median_ms", "{:.2f} ms"),
+    ])
+
+
+def commands(output: str) -> str:
+    times: dict[tuple[str, int], dict[str, list[float]]] = {}
+    for run in objects(output):
+        times.setdefault((run["command"], run["keys"]), {}).setdefault(run["server"], []).append(run["cpu_ms"])
+
+    def cells(etcd: Sequence[float] | None, quorate: Sequence[float]) -> Sequence[str]:
+        return paired(etcd, quorate, "{:,.0f} ms") if etcd else ("-", f"{statistics.median(quorate):,.0f} ms", "-")
+
+    rows = (
+        (f"`{command.format(revision='N')}`", keys, *cells(of.get("etcd"), of["Quorate"]))
+        for (command, keys), of in sorted(times.items(), key=lambda item: item[0][1])
+    )
+    return table(("command", "keys", *COMPARED[1:], "ratio"), rows)
+
+
 def million(output: str) -> str:
     keys = {"small": "1,000,000 of 40 bytes, with values of 100", "large": "200,000 with values of 4 KiB"}
     pattern = r": (\d+ MiB); restart in (\S+ s) .* then (\d+ MiB)"

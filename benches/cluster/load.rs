@@ -21,6 +21,8 @@ pub(crate) enum Kind {
     GetLocal,
     /// 90% linearizable reads, 10% writes.
     Mixed,
+    /// Like `Mixed`, with the reads of a client that does not choose. These are local in etcd.
+    MixedDefault,
     /// Reads of a constant, which show the overhead of HTTP and the load generator.
     Version,
 }
@@ -55,6 +57,18 @@ pub(crate) const ROWS: &[Row] = &[
         name: "mixed64",
         title: "90% GET linearizable, 10% PUT, 64 connections",
         kind: Kind::Mixed,
+        connections: 64,
+    },
+    Row {
+        name: "default8",
+        title: "90% GET without options, 10% PUT, 8 connections",
+        kind: Kind::MixedDefault,
+        connections: 8,
+    },
+    Row {
+        name: "default64",
+        title: "90% GET without options, 10% PUT, 64 connections",
+        kind: Kind::MixedDefault,
         connections: 64,
     },
     Row {
@@ -261,13 +275,13 @@ pub(crate) fn request(
     let write = match kind {
         Kind::Put => true,
         Kind::Get | Kind::GetLocal | Kind::Version => false,
-        Kind::Mixed => random.random_range(0..10) == 0,
+        Kind::Mixed | Kind::MixedDefault => random.random_range(0..10) == 0,
     };
     let key = random.random_range(0..work.keys);
     match (write, kind) {
         (_, Kind::Version) => http::get("/version"),
         (true, _) => http::put(&path(product, Kind::Put, work.shape, key), form),
-        (false, Kind::GetLocal) => http::get(&path(product, Kind::GetLocal, work.shape, key)),
+        (false, Kind::GetLocal | Kind::MixedDefault) => http::get(&path(product, kind, work.shape, key)),
         (false, _) => http::get(&path(product, Kind::Get, work.shape, key)),
     }
 }
