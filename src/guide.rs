@@ -17,7 +17,7 @@
 //! ## Other pages
 //!
 //! This guide is a page of the manual in the directory `deploy` of the repository. Its links lead to
-//! `backup.md`, `discovery.md`, `healing.md`, `repair.md`, `secret.md`, `sizing.md`, `tls.md` and
+//! `backup.md`, `discovery.md`, `healing.md`, `repair.md`, `sizing.md`, `tls.md` and
 //! `upgrade.md` there.
 //!
 //! # Inside your program

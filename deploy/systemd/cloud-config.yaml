@@ -11,7 +11,7 @@
 #
 # The image must contain the Debian package of Quorate, and nothing in /var/lib/quorate.
 #
-# The machines need only port 7001 of each other, and clients use 127.0.0.1:4001 (secret.md). Everybody who
+# The machines need only port 7001 of each other, and clients use 127.0.0.1:4001 (tls.md). Everybody who
 # can read the user data has the secret. In most clouds, that includes all programs on the machine.
 
 write_files:

@@ -17,7 +17,7 @@ from operating import metric, shell_settings
 from programs import etcdctl, etcdctl_command, start, v3_directory
 from v3_clients import COUNTER, increment_with_v2, java, printed, start_clients
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "deploy/network.md"
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "deploy/failures.md"
 CUT_OFF = "cut off from the cluster"
 WATCHERS = "etcd_debugging_store_watchers"
 ENDED_WATCHES = 'grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}'
@@ -56,7 +56,7 @@ class Site:
 
 
 def expect_as_on_page(ctx, heading, member):
-    """Runs the command below a heading of network.md, until it prints the lines that the page shows."""
+    """Runs the command below a heading of failures.md, until it prints the lines that the page shows."""
 
     def general(line):
         """Leaves out the names, roles, IDs, sizes and times."""

@@ -21,7 +21,7 @@ from cluster import START_TIMEOUT, Member, free_port
 from pki import FORMS, NO_KEY_IDS, Pki
 from setups import CLIENT, REFUSED, SETUPS, Setup
 
-REFUSALS = pathlib.Path(__file__).resolve().parents[2] / "deploy/refusals.md"
+REFUSALS = pathlib.Path(__file__).resolve().parents[2] / "deploy/configure.md"
 AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 PORTS_LOCK = threading.Lock()
 

@@ -105,6 +105,30 @@ def names(ctx):
     expect(unmarked <= answered and len(answered - unmarked) <= 3, f"{len(answered)} are in the answer, and {len(unmarked)} should be")
 
 
+@check("shared-two-teams-as-in-the-manual", modes=FLEET)
+def teams_of_the_manual(ctx):
+    members = ctx.static_cluster()
+    create, enable, shop, billing, denied = blocks("Set up two teams")
+
+    def run(script, member):
+        script = f"cd {ctx.dir}\n{script}".replace("root:PASSWORD", ROOT)
+        return ctx.run("bash", "-ec", script, env=shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": member.url})
+
+    announcer = ctx.dir / "announcer"
+    ctx.cleanups.append(lambda: ctx.run("pkill", "--pidfile", announcer))
+    done = run(f"{create}{enable}{shop.removesuffix(' &\n')} &> announce.log &\necho $! > {announcer}", members[0])
+    expect(done.returncode == 0 and "migrating" in done.stdout, f"the steps fail: {done.stderr}")
+
+    def finds_the_service():
+        listed = run(billing, members[1])
+        return listed.returncode == 0 and "10.0.0.7:80" in listed.stdout
+
+    wait_for(finds_the_service, "the other team's service")
+    for command in denied.splitlines():
+        refused = run(f"{billing.splitlines()[0]}\n{command}", members[2])
+        expect(refused.returncode != 0 and "permission denied" in refused.stderr, f"{command} says {refused.stderr!r}")
+
+
 @check("shared-one-team-loses-nothing", modes=FLEET, timeout=300)
 def two_teams(ctx):
     """Team B's password changes as in the manual, while team A leaks watches and guesses passwords, and voters die."""

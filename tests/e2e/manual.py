@@ -7,7 +7,8 @@ import textwrap
 
 from checking import expect
 
-MANUAL = "\n".join(page.read_text() for page in sorted(pathlib.Path(__file__).resolve().parents[2].glob("deploy/*.md")))
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+MANUAL = "\n".join(page.read_text() for page in [*sorted(ROOT.glob("deploy/*.md")), ROOT / "src/frontend/v3/README.md"])
 
 
 def blocks(heading):

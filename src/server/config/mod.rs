@@ -6,7 +6,7 @@
 //! and its value.
 //!
 //! If etcd starts with a setting, a member starts with it too, and at most warns.
-//! `deploy/refusals.md` lists the exceptions.
+//! `deploy/configure.md` lists the exceptions.
 //!
 //! A member that has data never fails because of the settings of the initial cluster. So
 //! [`Config::validate`] does not check them, but `Config::bootstrap` does.
@@ -259,7 +259,7 @@ pub struct Config {
     /// Whether the start fails if there are warnings about the settings, the TLS files or the data
     /// directory.
     pub strict_config: bool,
-    /// Whether this is the edition for etcd 3, see `deploy/etcd3.md`.
+    /// Whether this is the edition for etcd 3, see `deploy/migrate.md`.
     pub(crate) is_etcd3: bool,
     /// The URLs with `unix:` or `unixs:` on which to listen for clients.
     pub(crate) listen_client_sockets: Vec<String>,

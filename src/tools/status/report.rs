@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 const READ_LOG: &str = "If this lasts, read its log.";
 
 const COMPARE_SECRETS: &str =
-    "Compare the column SECRET on both machines. Correct the file, and restart its daemon (secret.md).";
+    "Compare the column SECRET on both machines. Correct the file, and restart its daemon (tls.md).";
 
 /// Members connect to each other within this time after a start.
 const CONNECTED_AFTER_SECONDS: u64 = 5;
@@ -308,7 +308,7 @@ impl Report {
             (None, true) => self.add(
                 format!("{name} is connected to the others, but does not answer this command{reason}"),
                 if member.is_private() {
-                    "Unless it has just frozen, open the peer port in both directions (network.md)."
+                    "Unless it has just frozen, open the peer port in both directions (failures.md)."
                 } else {
                     "Unless it has just frozen, check its -advertise-client-urls and firewall, or name it in --endpoints."
                 },
@@ -369,7 +369,7 @@ impl Report {
                 "writes" | "membership" if !answer.alarms.is_empty() => continue,
                 "leader" if self.leader.is_none() => continue,
                 "caught-up" | "probation" if self.lacks_quorum => continue,
-                "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (network.md).",
+                "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (failures.md).",
                 "probation" => "Wait, and stop no other machine meanwhile (healing.md).",
                 "core" => "Restart it, unless it recovers or exits within a minute (failures.md).",
                 "disk" => "Check that disk, and what else writes to it (failures.md).",
@@ -398,7 +398,7 @@ impl Report {
                 } else if other.problems.contains_key("core") {
                     continue; // that thread also serves the peer port
                 } else {
-                    "Open the peer port in both directions (network.md)."
+                    "Open the peer port in both directions (failures.md)."
                 };
                 self.add(format!("{name} cannot connect to {}{reason}", other.name), remedy);
             }

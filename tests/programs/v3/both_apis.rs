@@ -1,5 +1,5 @@
 //! What each API sees of the other's writes: one test for each row of the table in
-//! `deploy/v3.md`, in its order.
+//! `src/frontend/v3/README.md`, in its order.
 
 use super::client::{self, Client, Stream, b64, list, number, prefix, revision, text};
 use crate::client::DEFAULT_ELECTION_FLAG;

@@ -11,7 +11,7 @@ const ELECTION = 3;
 const RECOVERY = "If a majority is lost for good, run “quorate recover” on the machine that “quorate status” names. " +
   "See “Recover after a lost quorum” in deploy/repair.md.";
 
-const COMPARE_SECRETS = "Compare the column SECRET of “quorate status” on both machines. Correct the file, and restart its daemon (secret.md).";
+const COMPARE_SECRETS = "Compare the column SECRET of “quorate status” on both machines. Correct the file, and restart its daemon (tls.md).";
 
 function statusesOf(members) {
   return members.filter((member) => member.responds).map((member) => member.status);
