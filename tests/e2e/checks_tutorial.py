@@ -1,4 +1,4 @@
-"""The tutorial, the examples for a bootstrap without a token, and the Compose file."""
+"""The tutorial, the examples for a bootstrap without a token and for the gateway, and the Compose file."""
 
 import json
 import os
@@ -43,6 +43,15 @@ def without_a_token(ctx):
         script = f"ip link set lo up; ip address add 10.0.0.1/32 dev lo; cd {ctx.dir}; {ctx.programs['quorate']} config"
         done = ctx.run("unshare", "--net", "bash", "-c", script + block.removeprefix("quorate"))
         expect_equal(done.returncode, 0, f"the exit code of {block}: {done.stderr}")
+
+
+@check("tutorial-of-the-gateway")
+def of_the_gateway(ctx):
+    [member] = ctx.static_cluster(size=1)
+    ctx.put(member, "/services/web", "up")
+    [command] = blocks("Services")
+    done = ctx.run("bash", "-c", command.replace("http://127.0.0.1:4001", member.url))
+    expect_equal([pair["value"] for pair in json.loads(done.stdout)["kvs"]], ["dXA="], "the values in base64")
 
 
 @check("compose-file")
