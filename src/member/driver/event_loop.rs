@@ -188,6 +188,8 @@ impl Driver {
         }
         self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
 
+        let is_migrating = self.replica.state().is_migrating();
+        self.context.alarms.migrating.send_if_modified(|known| replace(known, is_migrating) != is_migrating);
         self.context.alarms.grants.set_closed(self.replica.backlog(now).is_long);
         if self.replica.has_lost_leader() {
             self.waiters.fail_impatient_reads();
@@ -408,8 +410,6 @@ impl Driver {
 
         // These steps need the state that the effects have published.
         self.publisher.answer_readers(&self.replica, &self.context);
-        let is_migrating = self.replica.state().is_migrating();
-        self.context.alarms.migrating.send_if_modified(|known| replace(known, is_migrating) != is_migrating);
         if self.replica.has_keys() {
             self.notify_range_watchers(revisions);
             self.checkpoint_if_due();
