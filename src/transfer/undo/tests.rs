@@ -144,6 +144,21 @@ fn a_change_after_the_preview_stays() {
 }
 
 #[test]
+fn a_hidden_key_that_came_and_went_after_the_preview_is_a_conflict() {
+    let mut cluster = Cluster::new();
+    for key in ["/a/_hidden", "/a/other"] {
+        cluster.set(key, "old", None);
+    }
+    let revision = cluster.store.revision();
+    cluster.remove("/a");
+    let plan = cluster.preview(revision, false);
+    cluster.set("/a/_hidden", "new", None);
+    cluster.remove("/a/_hidden");
+    let expected = [("/a/_hidden", Outcome::Conflict), ("/a/other", Outcome::Restored)];
+    assert_outcomes(&cluster.apply(&plan), &expected);
+}
+
+#[test]
 fn keys_that_have_ended_come_back_only_on_request() {
     use Outcome::{Ended, Equal, Restored, Revived};
     let mut cluster = Cluster::new();
