@@ -30,7 +30,7 @@ struct Shared {
     domain: Domain,
     /// The address of this server, unless it listens on all.
     address: Option<IpAddr>,
-    /// `None` until the first keys have arrived.
+    /// `None` until the first keys have arrived, and while the cluster refuses to show them.
     zone: RwLock<Option<Zone>>,
     is_stale: AtomicBool,
     /// Whether a quorum has ever confirmed the zone.
@@ -59,6 +59,11 @@ impl Responder {
     ) -> Result<Infallible, String> {
         let mut known = Snapshot::empty();
         let publish = |keys: Snapshot<KeyValue>, certainty| {
+            if certainty == Certainty::Refused {
+                *self.0.zone.write().unwrap_or_else(PoisonError::into_inner) = None;
+                known = Snapshot::empty();
+                return;
+            }
             self.update(prefix, &known, &keys).into_iter().for_each(log);
             self.0.is_stale.store(certainty != Certainty::Current, Ordering::Relaxed);
             self.0.was_confirmed.store(certainty != Certainty::Unconfirmed, Ordering::Release);

@@ -142,7 +142,7 @@ impl Args {
             let pairs = snapshot.iter().map(|kv| (&kv.key[..], &kv.value[..]));
             let list =
                 if self.json { List::json(&self.prefix, pairs) } else { List::lines(&self.prefix, pairs) };
-            if list.is_empty && certainty == Certainty::Unconfirmed {
+            if certainty == Certainty::Refused || (list.is_empty && certainty == Certainty::Unconfirmed) {
                 continue;
             }
 

@@ -12,14 +12,19 @@ use crate::v2_client;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long the first keys wait for a quorum to confirm them. An ordinary election takes less.
 const FIRST_CONFIRMATION: Duration = Duration::from_secs(3);
 
+/// How long the last keys are used while the cluster refuses to show new ones. A change of roles takes less.
+const REFUSAL_GRACE: Duration = Duration::from_secs(20);
+
 /// How far the published keys can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Certainty {
+    /// The cluster keeps refusing this client. Unlike in an outage, the keys change meanwhile, so they must not be used.
+    Refused,
     /// They come from one member, which may be far behind. So a key that is missing may well exist.
     Unconfirmed,
     /// They were current, but no quorum confirms them now.
@@ -48,7 +53,7 @@ pub(crate) async fn open(client: &Client, keys: Keys) -> Result<View<KeyValue>, 
 
 /// Calls `publish` with the first `keys` of a prefix, and after each change of them or of their certainty.
 ///
-/// Fails only if the cluster refuses the first read. Later, the caller keeps its last keys through all errors.
+/// Fails only if the cluster refuses the first read. Later, it keeps trying through all errors.
 pub(crate) async fn run(
     client: &Client,
     prefix: &Prefix,
@@ -89,12 +94,24 @@ pub(crate) async fn run(
         });
         let Err(mut error) = view.changed().await else { continue };
 
-        // The user may have lost its right for a moment. The new view needs a quorum, because the keys of a
+        // The user may have lost its permission for a moment. The new view needs a quorum, because the keys of a
         // single member can be older than the published ones.
         publish(view.current(), without_quorum);
         backoff = Backoff::OUTAGE;
+        let mut first_refusal = None;
         view = loop {
-            report(format!("cannot read {prefix}: {error}; using the last known keys"));
+            if !error.is_transient()
+                && first_refusal.get_or_insert_with(Instant::now).elapsed() >= REFUSAL_GRACE
+            {
+                without_quorum = Certainty::Refused;
+                publish(view.current(), without_quorum);
+            }
+            report(match without_quorum {
+                Certainty::Refused => {
+                    format!("cannot read {prefix}: {error}; the last known keys are too old to use")
+                }
+                _ => format!("cannot read {prefix}: {error}; using the last known keys"),
+            });
             sleep(backoff.pause()).await;
             match Box::pin(client.follow(keys.clone())).await {
                 Ok(view) => break view,
