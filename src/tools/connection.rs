@@ -77,6 +77,18 @@ pub(super) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
 
+/// Whether the flags have a password in another form than this setting, so that its variable does not count.
+pub(super) fn is_replaced_by_flags(name: &str, flags: Lookup<'_>) -> bool {
+    let values = |setting: Setting| {
+        setting.spellings.iter().filter_map(|name| flags(name)).filter(|value| !value.is_empty())
+    };
+    match name {
+        "password" => values(PASSWORD_FILE).next().is_some(),
+        "password-file" => values(PASSWORD).next().is_some() || values(USER).any(|user| user.contains(':')),
+        _ => false,
+    }
+}
+
 /// Looks up a variable. One that is not UTF-8 must not count as missing.
 pub(super) fn environment(name: &str) -> Option<String> {
     Some(std::env::var_os(name)?.to_string_lossy().into_owned())
@@ -111,7 +123,9 @@ impl Given<'_> {
         spellings: impl Iterator<Item = &'static &'static str> + Clone,
     ) -> Option<(&'static str, String)> {
         let flags = spellings.clone().map(|name| (*name, (self.flags)(name)));
-        let variables = spellings.map(|name| (*name, (self.env)(&variable(name))));
+        let variables = spellings
+            .filter(|name| !is_replaced_by_flags(name, self.flags))
+            .map(|name| (*name, (self.env)(&variable(name))));
         flags
             .chain(variables)
             .find_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)))

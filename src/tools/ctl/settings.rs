@@ -9,7 +9,8 @@ use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use crate::tools::cli::password;
 use crate::tools::connection::{
-    DEFAULT_ENDPOINT, LOCAL_ENDPOINTS, LOCAL_TLS_ENDPOINTS, local_endpoint, other_spellings, variable,
+    DEFAULT_ENDPOINT, LOCAL_ENDPOINTS, LOCAL_TLS_ENDPOINTS, is_replaced_by_flags, local_endpoint,
+    other_spellings, variable,
 };
 use crate::v2_client::go_text;
 use crate::v3_client::{Credentials, Endpoint};
@@ -69,6 +70,9 @@ impl<'a> Defaults<'a> {
 
 /// Sets the flags that were not given from their variables.
 pub(super) fn read_variables(parsed: &mut Parsed, flags: &[Flag]) -> Result {
+    let is_replaced =
+        |flag: &&Flag| is_replaced_by_flags(flag.names[0], &|name| parsed.text(name).map(str::to_owned));
+    let flags: Vec<&Flag> = flags.iter().filter(|flag| !is_replaced(flag)).collect();
     for flag in flags {
         let name = flag.names[0];
         for variable in [name].iter().chain(other_spellings(name)).map(|name| variable(name)) {
