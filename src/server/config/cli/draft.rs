@@ -210,7 +210,7 @@ impl Draft {
         match (self.name, config.discovery.is_some()) {
             (Some(name), _) => config.name = name,
             (None, true) => config.name = default_name(&config.initial_advertise_peer_urls),
-            (None, false) => {}
+            (None, false) => take_listed_name(&mut config),
         }
         match (self.log_level, self.debug) {
             (Some(level), _) => config.log_level = level,
@@ -327,6 +327,18 @@ fn default_name(peer_urls: &[HttpUrl]) -> String {
     let address = peer_urls.first().map_or_default(HttpUrl::listen_address);
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
     address.chars().map(plain).collect::<String>().trim_matches('-').to_owned()
+}
+
+/// Machines with a list and a secret need no `-name`. Each one takes the name of the entry with its address.
+fn take_listed_name(config: &mut Config) {
+    let has_secret = config.secret_file.is_some() || config.cluster_secret.is_some();
+    let own =
+        config.initial_cluster.iter().find(|member| member.peer_urls == config.initial_advertise_peer_urls);
+    if let Some(name) = own.filter(|_| has_secret).map(|member| member.name.clone()) {
+        // The directory must stay the same when the list changes.
+        config.data_dir = Some(config.data_dir());
+        config.name = name;
+    }
 }
 
 /// `host:port`

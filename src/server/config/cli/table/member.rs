@@ -21,7 +21,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "NAME",
         |c| c.name.clone(),
         "0.1",
-        "Name of this member. With -discovery, the default is its peer address",
+        "Name of this member. The default is the host name with -peer-addr auto, or else the peer address with -discovery",
         |d, v| {
             d.name = Some(v.to_owned());
             Ok(())

@@ -110,3 +110,17 @@ fn the_edition_for_etcd_3_has_its_addresses() {
         assert_eq!(shown(&config.initial_advertise_peer_urls), "http://localhost:2380", "{flags}");
     }
 }
+
+#[test]
+fn a_machine_with_a_list_and_a_secret_takes_the_name_of_its_entry() {
+    let list = "-initial-cluster n1=http://10.0.0.1:7001,n2=http://10.0.0.2:7001";
+    for (flags, name, data_dir) in [
+        ("-peer-addr 10.0.0.2:7001", "n2", "default.etcd"),
+        ("-peer-addr 10.0.0.2:7001 -data-dir data", "n2", "data"),
+        ("-peer-addr 10.0.0.3:7001", "default", "default.etcd"),
+        ("-peer-addr 10.0.0.2:7001 -name own", "own", "own.etcd"),
+    ] {
+        let config = config(&format!("{list} -cluster-secret-file secret {flags}"));
+        assert_eq!((config.name.as_str(), config.data_dir()), (name, data_dir.into()), "{flags}");
+    }
+}
