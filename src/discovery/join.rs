@@ -100,7 +100,7 @@ pub(super) async fn join_with(
                     .send_replace(format!("waiting for {missing} more members at the discovery {place}"));
                 // The room fills anew after each expiry, which is no news.
                 if logged.is_none_or(|(count, at)| count < present || at.elapsed() >= LOG_INTERVAL) {
-                    tracing::info!(%url, registered = present, size, "discovery: waiting for {missing} more members");
+                    tracing::info!(%url, registered = size - missing, size, "discovery: waiting for {missing} more members");
                     logged = Some((present, Instant::now()));
                 }
                 if is_in_room {
