@@ -7,7 +7,7 @@ use crate::system::named_file::{STDOUT, is_stdout};
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::tool::{Failure, Tool, Usage, print_summary};
 use crate::transfer::backup::{
-    BackupError, BackupFile, BackupStream, Contents, Pace, Source, salvage, stopped_state,
+    BackupError, BackupFile, BackupStream, Contents, Source, salvage, stopped_state,
 };
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
@@ -16,9 +16,6 @@ use clap::Parser;
 use std::fs;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
-
-/// Size of the parts that are compressed without a pause, in bytes.
-pub(crate) const PART_BYTES: usize = 16 * 1024;
 
 /// The arguments after `quorate backup`.
 #[derive(Debug, Parser)]
@@ -128,13 +125,10 @@ fn save_state(state: State, data_dir: &Path, out: &Path) -> Result<Contents, Bac
 
 /// Saves the backup of the first member that answers.
 async fn save(source: &Source<'_>, mut file: BackupFile) -> Result<Contents, BackupError> {
-    let (mut pace, mut progress) = (Pace::default(), Progress::new("saving the backup"));
+    let mut progress = Progress::new("saving the backup");
     let write = |chunk: &[u8]| {
         progress.add(chunk.len());
-        for part in chunk.chunks(PART_BYTES) {
-            pace.run(|| file.write(part))?;
-        }
-        Ok(())
+        file.write(chunk)
     };
     source.download(write).await?;
     file.finish()

@@ -1,9 +1,9 @@
 //! Sends the whole state to a client, as a backup or a snapshot, without delaying other clients.
 
 use super::app::App;
+use super::throttle::BackupThrottle;
 use super::views::Abort;
 use crate::member::View;
-use crate::transfer::backup::Pace;
 use futures_util::{Stream, stream};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -56,11 +56,14 @@ pub(crate) fn start<T: Send + std::fmt::Debug + 'static>(
     let permit = Arc::clone(&app.backups).try_acquire_owned();
     let permit = permit.map_err(|_| io::Error::other("too many backups at the same time"))?;
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+    let (member, counters) = (app.member.clone(), Arc::clone(&app.counters));
+    // Local reads do not reach the driver, and the requests of other members are not counted here.
+    let activity = move || member.last_turn().as_micros() as u64 + counters.received();
     std::thread::Builder::new().name("backup".into()).spawn(move || {
         let _permit = permit;
-        let (mut pace, mut resumed) = (Pace::default(), Instant::now());
+        let (mut throttle, mut resumed) = (BackupThrottle::default(), Instant::now());
         encode(&mut |chunk| {
-            pace.add(resumed.elapsed());
+            std::thread::sleep(throttle.pause_after(resumed.elapsed(), &activity));
             let has_ended =
                 chunk.map_or_else(|| sender.is_closed(), |chunk| sender.blocking_send(chunk).is_err());
             resumed = Instant::now();

@@ -21,5 +21,6 @@ pub(super) mod registry;
 pub(crate) mod resuming;
 pub(super) mod state;
 pub(super) mod statistics;
+mod throttle;
 pub(super) mod views;
 pub(super) mod write_turns;

@@ -67,6 +67,11 @@ impl Handle {
         }
     }
 
+    /// The monotonic time at which the driver last ran.
+    pub(crate) fn last_turn(&self) -> std::time::Duration {
+        self.running().map_or_default(|running| running.clock.driver_ran())
+    }
+
     /// Returns the member's view of the cluster.
     pub fn status(&self) -> Status {
         let Ok(running) = self.running() else {

@@ -4,11 +4,10 @@ use super::metrics::Lag;
 use crate::proto::archive::{Base, Chunk};
 use crate::proto::state::Head;
 use crate::text::printable;
-use crate::tools::backup::PART_BYTES;
 use crate::tools::remote::{IDLE_TIMEOUT, Remote, Unserved};
 use crate::tools::tool::Failure;
 use crate::transfer::archive::Writer;
-use crate::transfer::backup::{BackupError, BackupFile, Pace};
+use crate::transfer::backup::{BackupError, BackupFile};
 use crate::transfer::point::{now_ms, show_time};
 use bytes::Bytes;
 use prost::Message as _;
@@ -226,10 +225,10 @@ impl Follower {
 }
 
 async fn save_base(remote: &Remote, query: &str, path: &Path) -> Result<Head, Failure> {
-    let (mut file, mut pace) = (BackupFile::create(path)?, Pace::default());
+    let mut file = BackupFile::create(path)?;
     let mut response = remote.send(Method::GET, query, Bytes::new(), IDLE_TIMEOUT).await?;
     while let Some(piece) = remote.piece(&mut response).await? {
-        piece.chunks(PART_BYTES).try_for_each(|part| pace.run(|| file.write(part)))?;
+        file.write(&piece)?;
     }
     Ok(file.finish()?.head)
 }

@@ -2,7 +2,6 @@
 
 use super::MAGIC;
 use super::error::BackupError;
-use super::pace::Pace;
 use super::read::{BackupReader, Contents, Records, summarize};
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;
@@ -13,7 +12,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message as _;
 use std::io::{self, BufReader, BufWriter, PipeWriter, Write as _};
-use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
@@ -77,7 +75,7 @@ impl BackupFile {
         self.gzip.write_all(chunk).map_err(|error| BackupError::io(&self.name, error))
     }
 
-    /// Writes a whole backup and finishes it, at full speed.
+    /// Writes a whole backup and finishes it.
     pub(crate) fn write_all(mut self, records: Records) -> Result<Contents, BackupError> {
         let mut checksum = Checksum::default();
         self.write(MAGIC)?;
@@ -85,7 +83,7 @@ impl BackupFile {
             checksum.add(&self.write_record(&record?)?);
         }
         self.write_record(&Record { body: Some(Body::Tail(checksum.tail())) })?;
-        self.finish_with(BackupReader::next)
+        self.finish()
     }
 
     /// Returns the encoded record.
@@ -97,14 +95,6 @@ impl BackupFile {
 
     /// Verifies the backup and gives it its name. Returns when it is durable.
     pub(crate) fn finish(self) -> Result<Contents, BackupError> {
-        let mut pace = Pace::default();
-        self.finish_with(|records| pace.run(|| records.next()))
-    }
-
-    fn finish_with(
-        self,
-        mut read: impl FnMut(&mut BackupReader) -> Option<Result<Record, BackupError>>,
-    ) -> Result<Contents, BackupError> {
         let Self { name, gzip, verifier } = self;
         let failed = |error| BackupError::io(&name, error);
         let file = gzip.finish().and_then(|buffer| Ok(buffer.into_inner()?)).map_err(failed)?;
@@ -112,8 +102,7 @@ impl BackupFile {
             verifier.finish()?
         } else {
             let written = BufReader::new(file.read_back().map_err(failed)?);
-            let mut records = BackupReader::new(&name, Box::new(written))?;
-            summarize(&name, iter::from_fn(|| read(&mut records)))?
+            summarize(&name, BackupReader::new(&name, Box::new(written))?)?
         };
         file.finish().map_err(failed)?;
         Ok(contents)

@@ -22,7 +22,6 @@
 
 mod error;
 mod file;
-mod pace;
 mod read;
 mod source;
 mod stopped;
@@ -35,7 +34,6 @@ use std::path::Path;
 
 pub use error::BackupError;
 pub(crate) use file::BackupFile;
-pub(crate) use pace::Pace;
 pub(crate) use read::{BackupReader, Contents, Records, summarize};
 pub(crate) use source::Source;
 pub(crate) use stopped::{Salvaged, salvage, stopped_state};
@@ -43,6 +41,14 @@ pub(crate) use stream::{BackupStream, head_of};
 
 /// The header of `/v2/backup` that names the users, roles and discovery tokens that the backup lacks.
 pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";
+
+/// Explains why a `download` lacks what is `omitted`.
+pub(crate) fn omission_warning(download: &str, omitted: &str) -> String {
+    format!(
+        "the {download} lacks {omitted}, because a member only sends them while authentication is enabled. \
+         `quorate backup --data-dir` saves them from a stopped member"
+    )
+}
 
 /// Whether `path` is a file of any type, or a directory that `etcdctl backup` has written.
 pub fn is_backup(path: &Path) -> bool {

@@ -148,10 +148,7 @@ impl<'a> Source<'a> {
         if let Some(omitted) =
             response.headers().get(super::OMITTED_HEADER).and_then(|text| text.to_str().ok())
         {
-            (self.warn)(&format!(
-                "the backup lacks {omitted}, because a member only sends them while authentication is enabled. \
-                 `quorate backup --data-dir` saves them from a stopped member"
-            ));
+            (self.warn)(&super::omission_warning("backup", omitted));
         }
         Ok((start, response))
     }
@@ -186,6 +183,9 @@ impl<'a> Source<'a> {
         match (status, json["message"].as_str()) {
             // A peer port says what it is.
             (StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST, Some(message)) => return Err(message.into()),
+            (StatusCode::UNAUTHORIZED, Some(message)) => {
+                return Err(format!("{message}: a backup needs the root role").into());
+            }
             (StatusCode::NOT_FOUND, None) => {
                 return Err("this server has no backups; it is an etcd".into());
             }

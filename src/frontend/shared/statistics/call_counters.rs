@@ -81,6 +81,10 @@ impl CallCounters {
         self.0.get_or_insert_with(path, || MethodCounters { path, kind, ..MethodCounters::default() })
     }
 
+    pub(super) fn started(&self) -> u64 {
+        self.0.all().values().map(|method| method.started.load(Ordering::Relaxed)).sum()
+    }
+
     pub(crate) fn write_metrics(&self, metrics: &mut Metrics) {
         type Counter = fn(&MethodCounters) -> &AtomicU64;
         let methods = self.0.all();

@@ -145,6 +145,12 @@ impl Counters {
         self.requests[kind as usize].received.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Number of v2 requests for keys, and of v3 calls.
+    pub(crate) fn received(&self) -> u64 {
+        self.requests.iter().map(|kind| kind.received.load(Ordering::Relaxed)).sum::<u64>()
+            + self.calls.started()
+    }
+
     /// Counts the response to a valid request for a key. Watches have no `duration`.
     pub(crate) fn count_response(&self, kind: RequestKind, status: StatusCode, duration: Option<Duration>) {
         let counters = &self.requests[kind as usize];

@@ -2,12 +2,13 @@
 
 use crate::proto::v3::etcdserverpb as pb;
 use crate::system::named_file::{IfExists, OutputFile, PRIVATE, is_stdout};
-use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::failure::{print_stderr, print_warning};
 use crate::tools::cli::signals::Signals;
 use crate::tools::ctl::cluster::{Cluster, late};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{Error, INTERRUPTED, Result};
-use crate::tools::ctl::methods::{RANGE, SNAPSHOT};
+use crate::tools::ctl::methods::{AUTH_STATUS, RANGE, ROLE_LIST, SNAPSHOT, USER_LIST};
+use crate::transfer::backup::omission_warning;
 use crate::transfer::progress::Progress;
 use crate::v3_client::{self, Call};
 use futures_util::{StreamExt as _, stream};
@@ -75,6 +76,7 @@ async fn save(context: &Context<'_>) -> Result {
     let mut signals = Signals::new()?;
     let saving = async {
         catch_up(&cluster).await?;
+        warn_of_omitted_users(&cluster).await?;
         cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, Download::new(file), path))).await
     };
     let saved = tokio::select! {
@@ -106,6 +108,21 @@ async fn catch_up(cluster: &Cluster) -> Result {
     }
     let remedy = "no quorum confirms that the member has the last writes. `quorate backup --local` saves its state anyway";
     Err(Error::new(INTERRUPTED, format_args!("{}: {remedy}", error.text)))
+}
+
+/// An etcd always sends its users and roles, and shows no bootstrap.
+async fn warn_of_omitted_users(cluster: &Cluster) -> Result {
+    if cluster.history_id().is_none()
+        || cluster.call(AUTH_STATUS, &()).await?.decode::<pb::AuthStatusResponse>()?.enabled
+    {
+        return Ok(());
+    }
+    let users = cluster.call(USER_LIST, &()).await?.decode::<pb::AuthUserListResponse>()?.users.len();
+    let roles = cluster.call(ROLE_LIST, &()).await?.decode::<pb::AuthRoleListResponse>()?.roles.len();
+    if users + roles > 0 {
+        print_warning(&omission_warning("snapshot", &format!("{users} users and {roles} roles")));
+    }
+    Ok(())
 }
 
 /// Returns the version that the member has named.
