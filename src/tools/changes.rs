@@ -69,6 +69,9 @@ pub(super) struct Page {
     pub(super) earliest_revision: i64,
     /// The time on the clock that has dated the changes. Not every member that a client can reach sends it.
     now_ms: Option<u64>,
+    /// Whether the user may not read all keys of the prefix.
+    #[serde(default)]
+    is_partial: bool,
 }
 
 impl Page {
@@ -88,7 +91,8 @@ pub(super) struct Next {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
-        let mut list = List { out: BufWriter::new(io::stdout()), is_json: self.json, count: 0 };
+        let mut list =
+            List { out: BufWriter::new(io::stdout()), is_json: self.json, count: 0, is_partial: false };
         let listed = match &self.from {
             Some(archive) => self.list_archive(archive, &mut list),
             None => self.list_history(&mut list).await,
@@ -162,6 +166,7 @@ impl Args {
                 }
                 _ => {}
             }
+            list.is_partial |= page.is_partial;
             page.items.iter().try_for_each(|change| list.add(change))?;
             next = page.next;
             if next.is_none() {
@@ -176,6 +181,7 @@ struct List {
     out: BufWriter<Stdout>,
     is_json: bool,
     count: u64,
+    is_partial: bool,
 }
 
 impl List {
@@ -206,7 +212,11 @@ impl List {
     }
 
     fn finish(&mut self) -> io::Result<()> {
-        if self.count == 0 {
+        if self.is_partial {
+            eprintln!(
+                "This user may not read all keys of the prefix. The changes of those keys are not listed."
+            );
+        } else if self.count == 0 {
             eprintln!("There are no such changes.");
         }
         self.out.flush()

@@ -105,6 +105,56 @@ def names(ctx):
     expect(unmarked <= answered and len(answered - unmarked) <= 3, f"{len(answered)} are in the answer, and {len(unmarked)} should be")
 
 
+@check("shared-dns-without-the-permission")
+def dns_without_permission(ctx):
+    [member] = ctx.static_cluster(1)
+    Client(member).put("/services/a/1", "10.0.0.1:80")
+    server = Server(ctx, member)
+    server.wait_for("a.DOMAIN", "10.0.0.1")
+    add_teams(member).put("/services/a/1", "10.0.0.2:80")
+    wait_for(lambda: server.head("a.DOMAIN")[0] == "SERVFAIL", "the end of the outdated answer")
+    expect_equal((server.head("b.DOMAIN")[0], server.metric("stale")), ("SERVFAIL", 1), "the answer for an unknown name, and the metric")
+    quorate(ctx, "ctl", *endpoints([member]), "--user", ROOT, "auth", "disable")
+    server.wait_for("a.DOMAIN", "10.0.0.2")
+
+
+@check("shared-commands-say-what-they-leave-out")
+def left_out(ctx):
+    [member] = ctx.static_cluster(1)
+    add_teams(member).put("/services/a/1", "10.0.0.1:80")
+
+    def errors(user, *words):
+        done = ctx.run(ctx.programs["quorate"], *words, *endpoints([member]), "--user", user)
+        return done.returncode, done.stderr
+
+    expect_equal([errors(user, "changes", "/services/a/") for user in (f"a:{PASSWORD}", ROOT)], [(0, "")] * 2, "the complete lists")
+    expect("may not read all keys" in errors(f"b:{PASSWORD}", "changes", "/services/a/")[1], "`changes` hides that its list is partial")
+    expect("needs the root role" in errors(f"b:{PASSWORD}", "backup", "--out", ctx.dir / "keys.gz")[1], "`backup` names no remedy")
+    save = ["ctl", "snapshot", "save", ctx.dir / "keys.db"]
+    expect_equal(errors(ROOT, *save), (0, ""), "the complete snapshot")
+    errors(ROOT, "ctl", "auth", "disable")
+    code, warning = errors("", *save)
+    expect(code == 0 and "lacks 3 users" in warning, f"the snapshot without users ends with {code} and {warning!r}")
+
+
+@check("shared-a-password-in-the-flags-wins")
+def password_flags(ctx):
+    [member] = ctx.static_cluster(1)
+    add_teams(member)
+    right, wrong = ctx.dir / "right", ctx.dir / "wrong"
+    right.write_text(PASSWORD)
+    wrong.write_text("wrong")
+    for variable, flags in (
+        ({"ETCDCTL_PASSWORD_FILE": str(wrong)}, ["-u", f"a:{PASSWORD}"]),
+        ({"ETCDCTL_PASSWORD_FILE": str(wrong)}, ["-u", "a", "--password", PASSWORD]),
+        ({"ETCDCTL_PASSWORD": "wrong"}, ["-u", "a", "--password-file", right]),
+    ):
+        login = [*endpoints([member]), *flags]
+        for words in (["v2", *login, "set", "/services/a/1", "x"], ["ctl", *login, "get", "/services/a/1"], ["changes", *login, "/"]):
+            done = ctx.run(ctx.programs["quorate"], *words, env=variable | {"ETCDCTL_USERNAME": "b"})
+            expect_equal(done.returncode, 0, f"exit code of {words} with {variable} ({done.stderr})")
+
+
 @check("shared-two-teams-as-in-the-manual", modes=FLEET)
 def teams_of_the_manual(ctx):
     members = ctx.static_cluster()

@@ -1,7 +1,7 @@
 //! A page of the revisions that have changed keys of a prefix.
 
 use super::query::{PAGE_LEN, Query};
-use crate::auth::Access;
+use crate::auth::{self, Access};
 use crate::frontend::shared::access::Permit;
 use crate::store::Store;
 use crate::store::v3::{KeyRange, Revision};
@@ -47,7 +47,9 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now_ms: u64) -
         let (items, last) = take(revisions.flat_map(describe), PAGE_LEN);
         (items, last.map(|last| json!({"before": last})))
     };
-    json!({"items": items, "next": next, "earliestRevision": earliest, "nowMs": now_ms})
+    let whole = auth::KeyRange::prefix(&query.prefix);
+    let is_partial = !permit.allows_range(Access::Read, &whole.start, whole.range_end());
+    json!({"items": items, "next": next, "earliestRevision": earliest, "nowMs": now_ms, "isPartial": is_partial})
 }
 
 /// Whether a key below `prefix` is directly in a directory called `name`. The rest of its path must not be hidden,
