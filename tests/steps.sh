@@ -58,16 +58,35 @@ finish() {
 }
 
 # run_each COMMAND...: runs all commands, also after a failure. Then prints the result of each, and fails if one has.
+# A command that ends with `&` runs beside the following ones, with the CPU time that they leave.
 run_each() {
-    local command began result results=() code=0
+    local command results logs=()
+    results=$(mktemp)
     for command in "$@"; do
-        began=$SECONDS
-        if bash -c "$command"; then result=passed; else result=FAILED code=1; fi
-        results+=("$(printf '%s  %4d min  %s' $result $(((SECONDS - began) / 60)) "$command")")
+        if [[ $command == *' &' ]]; then
+            logs+=("$(mktemp)")
+            set -m
+            record_result "$results" "${command% &}" chrt --idle 0 > "${logs[-1]}" 2>&1 &
+            set +m
+            started[$command]=$!
+        else
+            record_result "$results" "$command"
+        fi
     done
-    printf '\n'
-    printf '%s\n' "${results[@]}"
-    return $code
+    wait
+    started=()
+    cat "${logs[@]}" <(echo) "$results"
+    local failures
+    failures=$(grep --count --invert-match ^passed "$results" || true)
+    rm "${logs[@]}" "$results"
+    [ "$failures" = 0 ]
+}
+
+# record_result FILE COMMAND [PREFIX...]: runs a command, and appends its result and its duration to the file.
+record_result() {
+    local began=$SECONDS result=passed
+    "${@:3}" bash -c "$2" || result=FAILED
+    printf '%s  %4d min  %s\n' $result $(((SECONDS - began) / 60)) "$2" >> "$1"
 }
 
 # cannot_run REASON: ends a step that lacks a program or a privilege.
