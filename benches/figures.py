@@ -8,7 +8,6 @@ import argparse
 import dataclasses
 import html
 import pathlib
-import re
 import sys
 
 import tables
@@ -19,6 +18,7 @@ PICTURE = RESULTS / "figures.svg"
 README = ROOT / "README.md"
 # The tables of `measure.py` from which the README's table takes its figures.
 REPORTS = {
+    "usual-fleet": "heartbeats.md",
     "leases": "heartbeats.md",
     "ttl-keys": "heartbeats.md",
     "failures": "failures.md",
@@ -113,13 +113,14 @@ def read_reports() -> dict[str, list[Row]]:
         return compared("failures", f"{signal} of the leader: time without a write")
 
     lookups, keep_alives = compared("v2", "GET linearizable, 64 connections"), compared("region", "keep-alives per second at the leader")
+    heartbeat = "CPU time per heartbeat"
     return {
         "Shorter is better": [
-            Row("leases", "CPU time per renewal", "10,000 services with leases of 10 s", *cpu_times_per_renewal("leases", "10,000")),
-            Row("leases", "CPU time per renewal", "the largest such fleet without a loss", *cpu_times_per_renewal("leases")),
-            Row("ttl-keys", "CPU time per heartbeat", "100,000 services with set --ttl 60", *cpu_times_per_renewal("ttl-keys", "100,000")),
+            Row("usual-fleet", heartbeat, "1,000 services with set --ttl 60", *compared("usual-fleet", heartbeat)),
+            Row("usual-fleet", heartbeat, "1,000 services with a login", *compared("usual-fleet", f"{heartbeat} with a login")),
+            Row("ttl-keys", heartbeat, "100,000 services with set --ttl 60", *cpu_times_per_renewal("ttl-keys", "100,000")),
+            Row("leases", "CPU time per renewal", "the largest fleet with leases of 10 s", *cpu_times_per_renewal("leases")),
             Row("failures", "write outage", "the leader is killed", *outage("kill -9")),
-            Row("failures", "write outage", "the leader freezes", *outage("SIGSTOP")),
         ],
         "Longer is better": [
             Row("v2", "lookups per second", "v2, 64 clients", *lookups),
@@ -132,37 +133,30 @@ def read_reports() -> dict[str, list[Row]]:
     }
 
 
-def common_caption() -> str:
-    """The table of the README must not mix versions or machines."""
-    captions = {name: block(report, name).strip().splitlines()[0] for name, report in REPORTS.items()}
-    if len({re.sub(r" and etcd [\d.]+", "", caption) for caption in captions.values()}) > 1:
-        sys.exit(f"the figures of the README have several versions or machines: run benches/measure.py {' '.join(REPORTS)}")
-    return captions["v3"]
+def measured_with(name: str) -> tuple[str, str]:
+    """Quorate's version and the machine, from the caption of a table."""
+    match = tables.found(r"^Measured with Quorate ([\d.]+)\b.*, on (.+)\.$", block(REPORTS[name], name))
+    return match[1], match[2]
 
 
-def usual_fleet() -> str:
-    """The costs of a heartbeat in a small fleet, with the caption of their report."""
-    report = block("heartbeats.md", "usual-fleet")
-    rows = (row[:3] for row in tables.rows_of(report) if row[0].startswith("CPU time per heartbeat"))
-    head = ("[1,000 services](benches/results/heartbeats.md#a-fleet-of-the-usual-size) with set --ttl 60", *tables.COMPARED[1:])
-    return f"{report.strip().splitlines()[0]}\n\n{tables.table(head, rows)}"
+def common_machine() -> str:
+    """The table of the README must not mix machines."""
+    machine, *others = {measured_with(name)[1] for name in REPORTS}
+    if others:
+        sys.exit(f"the figures of the README have several machines: run benches/measure.py {' '.join(REPORTS)}")
+    return machine
 
 
 def readme(groups: dict[str, list[Row]]) -> str:
     """The README with the figures of the reports."""
-    minutes = {command: number(time) for command, time, _ in tables.rows_of(block("build.md", "build"))[2:]}
-    version, machine = tables.found(r"Quorate (\S+), on (.+)\.$", block("build.md", "build")).groups()
-    demo, tests = minutes["`cargo build`"], minutes["`cargo test --no-run`"] + minutes["`cargo test`"]
-    times = f"With {version} on {machine}, the demo compiles for {demo:.0f} minutes, and the tests take [{tests:.0f} more]"
-    times += "(benches/results/build.md).\n"
     rows = (
-        (f"[{row.title}](benches/results/{REPORTS[row.table]}): {row.note}", row.etcd.text, row.quorate.text)
+        (f"[{row.title}](benches/results/{REPORTS[row.table]}): {row.note}", row.etcd.text, row.quorate.text,
+         measured_with(row.table)[0])
         for group in groups.values()
         for row in group
     )
-    page = tables.with_block(README.read_text(encoding="utf-8"), "build", times)
-    page = tables.with_block(page, "usual-fleet", usual_fleet())
-    return tables.with_block(page, "figures", f"{common_caption()}\n\n{tables.table(tables.COMPARED, rows)}")
+    page = README.read_text(encoding="utf-8")
+    return tables.with_block(page, "figures", tables.table((f"on {common_machine()}", "etcd", "Quorate", "version"), rows))
 
 
 def text(x: float, y: int, content: str, style: str = "label") -> str:
