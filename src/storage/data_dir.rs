@@ -88,6 +88,12 @@ impl DataDir {
         Ok(DataDir { member, log, _lock: lock })
     }
 
+    /// Whether a process has locked the directory. Unlike the functions that open it, this does not wait for the lock.
+    pub(crate) fn is_locked(path: &Path) -> bool {
+        open_for_lock(&files::options(), &path.join("member/lock"))
+            .is_ok_and(|lock| matches!(try_lock_strongest(&lock), Err(TryLockError::WouldBlock)))
+    }
+
     /// Locks a directory whatever else it contains, to undo a takeover.
     #[cfg(feature = "server")]
     pub(crate) fn open_beside_etcd(path: &Path) -> Result<DataDir, StorageError> {

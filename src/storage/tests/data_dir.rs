@@ -286,3 +286,14 @@ fn a_damaged_clock_is_ignored() {
     fs::File::create(&path).unwrap().write_all(b"short").unwrap();
     assert_eq!(data_dir.load_clock(), None);
 }
+
+#[test]
+fn a_directory_is_locked_only_while_it_is_open() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(!DataDir::is_locked(dir.path()));
+    let open = DataDir::open(dir.path()).unwrap();
+    assert!(DataDir::is_locked(dir.path()));
+    drop(open);
+    // A process that another test has just created may still hold the lock.
+    crate::wait::wait_until("the end of the lock", || !DataDir::is_locked(dir.path()));
+}

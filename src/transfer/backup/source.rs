@@ -8,7 +8,7 @@ use crate::history::{HistoryId, Relation};
 use crate::member::{BackendError, bootstrap_of};
 use crate::net::body;
 use crate::proto::state::record::Body;
-use crate::storage::{Owner, StorageError};
+use crate::storage::{DataDir, Owner, StorageError};
 use crate::text::root_cause;
 use crate::text::setting::{Audience, Remedy};
 use crate::v2_client::Client;
@@ -157,6 +157,9 @@ impl<'a> Source<'a> {
     /// Only then does this load the directory, and return its bootstrap.
     fn replaced_bootstrap(&self, endpoint: &str) -> Option<HistoryId> {
         let (data_dir, _) = self.owner.as_ref().filter(|(_, urls)| urls.iter().any(|url| url == endpoint))?;
+        if DataDir::is_locked(data_dir) {
+            return None;
+        }
         match stopped_state(data_dir) {
             Ok(state) => HistoryId::at_bootstrap(bootstrap_of(&state.foundings)),
             Err(BackupError::DataDir(StorageError::Locked { .. })) => None,
