@@ -270,14 +270,16 @@ fn check_upgrade(archive: &Path) {
 /// A majority raises the command version without an operator, and the absent member follows when it returns.
 fn check_late_member(archive: &Path) {
     let (mut cluster, responses) = Cluster::extract(archive);
+    // Older data is raised to version 8, and no further.
+    let version = if archive.ends_with("0.10.0.tar.gz") { 9 } else { 8 };
     cluster.restart(&[0, 1]);
     cluster.put("_early", "value=1");
-    assert_eq!(cluster.get(0, "/v2/upgrade")["enabled"], 8);
+    assert_eq!(cluster.get(0, "/v2/upgrade")["enabled"], version);
     assert_eq!(cluster.get(0, "/v2/status")["selfHealing"], false);
 
     cluster.restart(&[2]);
     assert_eq!(cluster.get(2, "/v2/keys/_early")["node"]["value"], "1");
-    assert_eq!(cluster.get(2, "/v2/upgrade")["enabled"], 8);
+    assert_eq!(cluster.get(2, "/v2/upgrade")["enabled"], version);
     for target in [KEYS, "/v2/members"].into_iter().filter(|target| responses.get(target).is_some()) {
         assert_eq!(cluster.get(2, target), responses[target], "{target}");
     }

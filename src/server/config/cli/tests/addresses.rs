@@ -1,6 +1,6 @@
 //! The flags for addresses.
 
-use super::{config, texts};
+use super::{config, run_with_files, texts};
 use crate::server::config::{HttpUrl, Invocation};
 
 #[test]
@@ -120,7 +120,11 @@ fn a_machine_with_a_list_and_a_secret_takes_the_name_of_its_entry() {
         ("-peer-addr 10.0.0.3:7001", "default", "default.etcd"),
         ("-peer-addr 10.0.0.2:7001 -name own", "own", "own.etcd"),
     ] {
-        let config = config(&format!("{list} -cluster-secret-file secret {flags}"));
+        let (args, secret) =
+            (format!("{list} -cluster-secret-file secret {flags}"), "0123456789abcdef".repeat(2));
+        let Ok(Invocation::Serve(config, _)) = run_with_files(&args, &[], &[("secret", &secret)]) else {
+            panic!("{args} is refused");
+        };
         assert_eq!((config.name.as_str(), config.data_dir()), (name, data_dir.into()), "{flags}");
     }
 }
