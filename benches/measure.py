@@ -57,6 +57,13 @@ done
 CLUSTER = 'cargo bench --locked --bench cluster -- --quorate "$quorate" --etcd "${etcd:-etcd}" --out "$scratch"'
 V3_WORKS = "put1,put64,put1000,swap1,swap64,swap1000,range1,range64,put64-watched,put64-watching,range64-watching,pages,watchers"
 NETWORK = '"$target/v3/network"'
+PYTHON = '"$target/e2e-venv/bin/python"'
+EMBEDDED_CALLS = """
+for keys in 10000 100000; do
+    echo "keys: $keys"
+    cargo bench --locked --bench embedded -- --calls --keys $keys --tasks 1 --rounds 3 --seconds 0.3
+done
+"""
 MILLION = 'python3 benches/million.py --quorate "$quorate"'
 MEMORY = """
 for setting in 256/4096 512/4096 768/4096 1024/1000000; do
@@ -87,7 +94,9 @@ MEASUREMENTS = {
         "heartbeats.md", tables.heartbeats, network("heartbeats,sizes=10000/20000/40000/60000/100000/200000/300000"), ETCD_V3
     ),
     "usual-fleet": Measurement("heartbeats.md", tables.usual_fleet, 'python3 benches/usual_fleet.py --quorate "$quorate"', ETCD_V2),
-    "commands": Measurement("v3-api.md", tables.commands, 'python3 benches/commands.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
+    "commands": Measurement("calls.md", tables.calls, 'python3 benches/commands.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
+    "calls": Measurement("calls.md", tables.calls, f'{PYTHON} benches/calls.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
+    "embedded-calls": Measurement("calls.md", tables.embedded_calls, EMBEDDED_CALLS, ETCD_V3),
     "ttl-keys": Measurement("heartbeats.md", tables.heartbeats, network("heartbeats-v2,sizes=10000/100000"), ETCD_V2),
     "region": Measurement("network.md", tables.region, network("cloud"), ETCD_V3),
     "distances": Measurement("network.md", tables.distances, network("five150 leader-slow one-link bulk-follower"), ETCD_V3),
@@ -113,9 +122,7 @@ MEASUREMENTS = {
         ETCD_V3,
     ),
     "secret": Measurement("fleet.md", tables.secret, SECRET),
-    "idle-fleet": Measurement(
-        "fleet.md", tables.idle_fleet, '"$target/e2e-venv/bin/python" tests/e2e/idle_fleet.py --quorate "$quorate" --members 4 16'
-    ),
+    "idle-fleet": Measurement("fleet.md", tables.idle_fleet, f'{PYTHON} tests/e2e/idle_fleet.py --quorate "$quorate" --members 4 16'),
 }
 
 

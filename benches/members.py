@@ -83,7 +83,7 @@ class Member:
     def __init__(self, command: Sequence[str], number: int, port: int, peers: Sequence[str], directory: Path,
                  https_port: int | None = None) -> None:
         self.name, self.port, self.https_port, self.peer_url = f"m{number}", port, https_port, peers[number]
-        self.data, self.log = directory / self.name, directory / f"{self.name}.log"
+        self.program, self.data, self.log = command, directory / self.name, directory / f"{self.name}.log"
         urls = f"http://127.0.0.1:{port}" + (f",https://127.0.0.1:{https_port}" if https_port else "")
         self.command = [
             *command, "-name", self.name, "-data-dir", str(self.data), *(["-auto-tls"] if https_port else []),
@@ -130,7 +130,10 @@ class Member:
         self.wait(lambda: send(self.port, "GET", "/health"))
 
     def metric(self, name: str) -> float:
-        return float(re.findall(rf"^{name} (\S+)", request(self.port, "GET", "/metrics")[1], re.MULTILINE)[0])
+        """Raises `OSError` while the member does not serve it."""
+        if match := re.search(rf"^{name} (\S+)", request(self.port, "GET", "/metrics")[1], re.MULTILINE):
+            return float(match[1])
+        raise OSError(f"{self.name} has no metric {name}")
 
     def memory(self, field: str = "VmRSS") -> int:
         """Returns the resident memory in bytes, or with `VmHWM` its peak."""

@@ -182,10 +182,14 @@ def heartbeats(output: str) -> str:
     return table(head, rows)
 
 
+def median_ratio(etcd: Sequence[float], quorate: Sequence[float]) -> float:
+    """The median of Quorate's ratios to etcd within each round."""
+    return statistics.median(ours / theirs for theirs, ours in zip(etcd, quorate, strict=True))
+
+
 def paired(etcd: Sequence[float], quorate: Sequence[float], form: str) -> tuple[str, str, str]:
-    """The medians of both servers, and that of Quorate's ratios to etcd within each round."""
-    ratio = statistics.median(ours / theirs for theirs, ours in zip(etcd, quorate, strict=True))
-    return form.format(statistics.median(etcd)), form.format(statistics.median(quorate)), f"{ratio:.2f}"
+    """The medians of both servers, and their ratio."""
+    return form.format(statistics.median(etcd)), form.format(statistics.median(quorate)), f"{median_ratio(etcd, quorate):.2f}"
 
 
 def usual_fleet(output: str) -> str:
@@ -204,19 +208,41 @@ def usual_fleet(output: str) -> str:
     ])
 
 
-def commands(output: str) -> str:
-    times: dict[tuple[str, int], dict[str, list[float]]] = {}
-    for run in objects(output):
-        times.setdefault((run["command"], run["keys"]), {}).setdefault(run["server"], []).append(run["cpu_ms"])
+def cost(etcd: Sequence[float], quorate: Sequence[float]) -> str:
+    """Quorate's median in milliseconds, and its ratio to etcd if that has figures."""
+    millis = statistics.median(quorate)
+    text = f"{millis:,.0f}" if millis >= 10 else f"{millis:.2g}"
+    return f"{text} ({median_ratio(etcd, quorate):.2f})" if etcd else text
 
-    def cells(etcd: Sequence[float] | None, quorate: Sequence[float]) -> Sequence[str]:
-        return paired(etcd, quorate, "{:,.0f} ms") if etcd else ("-", f"{statistics.median(quorate):,.0f} ms", "-")
 
-    rows = (
-        (f"`{command.format(revision='N')}`", keys, *cells(of.get("etcd"), of["Quorate"]))
-        for (command, keys), of in sorted(times.items(), key=lambda item: item[0][1])
-    )
-    return table(("command", "keys", *COMPARED[1:], "ratio"), rows)
+def calls(output: str) -> str:
+    """A table for each group of `stopwatch.py`."""
+    runs: dict[str, dict[str, list[Any]]] = {}
+    # etcd logs JSON too.
+    measured = [run for run in objects(output) if "group" in run]
+    for run in measured:
+        runs.setdefault(run["group"], {}).setdefault(run["name"], []).append(run)
+    sizes = sorted({run["keys"] for run in measured})
+    columns = [(title, figure, keys) for title, figure in (("CPU time", "cpu_ms"), ("latency", "wall_ms")) for keys in sizes]
+
+    def row(name: str, own: list[Any]) -> Sequence[str]:
+        def cell(figure: str, keys: int) -> str:
+            return cost(*([run[figure] for run in own if (run["server"], run["keys"]) == (server, keys)] for server in COMPARED[1:]))
+
+        call, comma, remark = name.partition(", ")
+        return f"`{call}`{comma}{remark}", *(cell(figure, keys) for _, figure, keys in columns)
+
+    head = [f"{title}, {keys:,} keys" for title, _, keys in columns]
+    return "\n".join(table((group, *head), (row(*named) for named in names.items())) for group, names in runs.items())
+
+
+def embedded_calls(output: str) -> str:
+    """The output has a table for each number of keys."""
+    times: dict[str, list[str]] = {}
+    for name, ours, _, ratio in (row for row in rows_of(output) if row[0].endswith("µs of CPU time")):
+        times.setdefault(name.partition(",")[0], []).append(cost([], [float(ours) / 1000]) + (f" ({ratio})" if ratio else ""))
+    head = (f"CPU time, {int(keys):,} keys" for keys in re.findall(r"^keys: (\d+)$", output, re.MULTILINE))
+    return table(("work", *head), ((f"`{work}`", *cells) for work, cells in times.items()))
 
 
 def million(output: str) -> str:

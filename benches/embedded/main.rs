@@ -2,12 +2,13 @@
 //!
 //!     cargo bench --bench embedded -- --help
 //!
-//! Each product runs in a child process (`members.rs` and `etcd.go`), which takes three peer ports and a
-//! directory as its arguments. It prints the seconds of its start. Then it reads lines of the form
+//! Each product runs in a child process (`members.rs` and `etcd.go`), which takes three peer ports, a
+//! directory and a number of keys as its arguments. It prints the seconds of its start. Then it reads lines of the form
 //! `WORK TASKS SECONDS`, does that work, and prints the number of calls.
 
 #![allow(unreachable_pub, dead_code, reason = "other programs use more of these modules")]
 
+mod calls;
 #[path = "../cluster/failure.rs"]
 mod failure;
 #[path = "../cluster/histogram.rs"]
@@ -41,6 +42,12 @@ struct Options {
     /// The kinds of work. etcd 3.7 has no v2
     #[arg(long, value_delimiter = ',', value_parser = WORKS, default_values = WORKS)]
     works: Vec<String>,
+    /// Measures the crate's other calls instead, such as ranges, leases, locks and watches
+    #[arg(long, conflicts_with = "works")]
+    calls: bool,
+    /// The number of keys in the cluster
+    #[arg(long, default_value_t = 10_000)]
+    keys: usize,
     /// The numbers of tasks. Each task makes one call after the other, at one of the members
     #[arg(long, value_delimiter = ',', default_values_t = [3, 63, 999])]
     tasks: Vec<usize>,
@@ -77,7 +84,8 @@ fn main() -> Result<(), Failure> {
     machine::require_real_disk(&options.data)?;
     let etcd = (!options.quorate_only).then(|| build_etcd(&options.data)).transpose()?;
 
-    let works: Vec<&str> = options.works.iter().map(String::as_str).collect();
+    let works: Vec<&str> =
+        if options.calls { calls::NAMES.into() } else { options.works.iter().map(String::as_str).collect() };
     let v3_works: Vec<&str> = works.iter().copied().filter(|work| !work.starts_with("v2-")).collect();
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 1..=options.rounds {
@@ -105,6 +113,7 @@ fn build_etcd(dir: &Path) -> Result<PathBuf, Failure> {
 fn measure(program: &mut Command, works: &[&str], options: &Options) -> Result<Figures, Failure> {
     let dir = tempfile::tempdir_in(&options.data)?;
     program.args([(); 3].map(|()| process::free_port().to_string())).arg(dir.path());
+    program.arg(options.keys.to_string());
     let mut child = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or("the child has no pipes")?;
     let mut lines = BufReader::new(output).lines();
