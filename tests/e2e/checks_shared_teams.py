@@ -179,6 +179,40 @@ def teams_of_the_manual(ctx):
         expect(refused.returncode != 0 and "permission denied" in refused.stderr, f"{command} says {refused.stderr!r}")
 
 
+@check("shared-running-clients-move-as-in-the-manual")
+def running_clients(ctx):
+    """The clients start before authentication is on, and keep working afterwards."""
+    [member] = ctx.static_cluster(1)
+    create, enable, shop, *_ = blocks("Set up two teams")
+    move, keep_names = blocks("Move the running clients")
+    [restart] = blocks("Restart the other clients")
+    dns_port = free_port()
+    settings = shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": member.url, "QUORATE_DNS_LISTEN": f"127.0.0.1:{dns_port}"}
+
+    def shell(script):
+        script = script.replace("root:PASSWORD", ROOT).replace("web:PASSWORD", "shop:$(cat shop.password)")
+        return ["bash", "-ec", f"cd {ctx.dir}\n{script}"]
+
+    def run(script):
+        done = ctx.run(*shell(script), env=settings)
+        expect_equal(done.returncode, 0, f"exit code of {script} ({done.stderr})")
+        return done.stdout
+
+    def is_listed(name):
+        return ctx.run("dig", "@127.0.0.1", "-p", dns_port, "+short", f"{name}.quorate.internal").stdout == "10.0.0.7\n"
+
+    run(create + keep_names)
+    start(ctx, "clients", "unshare", "--pid", "--kill-child", *shell(f"{move}{restart}wait"), env=settings)
+    wait_for(lambda: is_listed("web") and is_listed("web.shop"), "both names")
+    run(enable)
+    root = Client(member, ROOT)
+    enabled_at = root.try_v2("GET", "/services").index
+    for key in ("/services/web/1", "/services/shop/web/1"):
+        wait_for(lambda key=key: root.try_v2("GET", key).json["node"]["modifiedIndex"] > enabled_at, f"a heartbeat of {key}")
+    run(f"{shop.splitlines()[0]}\nquorate v2 lock /locks/migrate -- quorate v2 set /services/shop/db/1 10.0.0.7:5432")
+    wait_for(lambda: is_listed("db.shop"), "a new service in DNS")
+
+
 @check("shared-one-team-loses-nothing", modes=FLEET, timeout=300)
 def two_teams(ctx):
     """Team B's password changes as in the manual, while team A leaks watches and guesses passwords, and voters die."""
