@@ -178,9 +178,10 @@ impl Error {
             return Self::from_member(&known, is_write);
         }
         match failure.kind {
-            FailureKind::Connect | FailureKind::Tls { .. } | FailureKind::OtherCluster => {
-                Self::Unavailable(failure.text)
-            }
+            FailureKind::Connect
+            | FailureKind::Tls { .. }
+            | FailureKind::OtherCluster
+            | FailureKind::NoCluster => Self::Unavailable(failure.text),
             _ if is_write => Self::MaybeApplied(failure.text),
             FailureKind::NoLeader | FailureKind::Timeout => Self::NoQuorum(failure.text),
             FailureKind::Broken | FailureKind::Status(_) => Self::Unavailable(failure.text),

@@ -21,6 +21,13 @@ impl Client {
         let endpoints = self.transport.endpoints.only(parse_endpoint(&way.url)?);
         Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, way.addressee)) })
     }
+
+    /// Like [`Self::on_way`], but the member need not belong to this client's cluster.
+    #[cfg(feature = "server")]
+    pub(crate) fn on_way_to_any_cluster(&self, way: &Way) -> Result<Self, Error> {
+        let endpoints = super::Endpoints::new(vec![parse_endpoint(&way.url)?], |_| {});
+        Ok(Self { transport: Arc::new(self.transport.of_member(endpoints, way.addressee)) })
+    }
 }
 
 fn listed(member: &Member) -> Listed<'_> {

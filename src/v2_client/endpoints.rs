@@ -96,7 +96,7 @@ impl Endpoints {
     ) -> Result<(), EndpointError> {
         let shown = bootstrap::shown_in(headers);
         if expected.is_refused(headers) {
-            let kind = if shown.is_some() { FailureKind::OtherCluster } else { FailureKind::Connect };
+            let kind = if shown.is_some() { FailureKind::OtherCluster } else { FailureKind::NoCluster };
             return Err(EndpointError {
                 endpoint: url.to_string(),
                 kind,

@@ -40,6 +40,8 @@ pub enum FailureKind {
     },
     /// The endpoint belongs to another cluster than the one that has announced it, and has not executed the request.
     OtherCluster,
+    /// The endpoint belongs to no cluster yet, and has not executed the request.
+    NoCluster,
     /// The connection broke before the response was complete. The request may have been executed.
     Broken,
     /// The endpoint did not respond within the timeout for one request. The request may have been
@@ -158,14 +160,22 @@ impl EndpointError {
     pub(super) fn was_not_executed(&self) -> bool {
         /// A member returns these errors only for a write that it has not passed on.
         const REFUSALS: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
-        matches!(self.kind, FailureKind::Connect | FailureKind::Tls { .. } | FailureKind::OtherCluster)
-            || self.cause.as_deref().is_some_and(|cause| REFUSALS.contains(&cause))
+        matches!(
+            self.kind,
+            FailureKind::Connect
+                | FailureKind::Tls { .. }
+                | FailureKind::OtherCluster
+                | FailureKind::NoCluster
+        ) || self.cause.as_deref().is_some_and(|cause| REFUSALS.contains(&cause))
     }
 
     /// Whether the connection failed or broke. `false` for timeouts and error statuses.
     #[must_use]
     pub fn is_connection(&self) -> bool {
-        matches!(self.kind, FailureKind::Connect | FailureKind::Broken | FailureKind::OtherCluster)
+        matches!(
+            self.kind,
+            FailureKind::Connect | FailureKind::Broken | FailureKind::OtherCluster | FailureKind::NoCluster
+        )
     }
 }
 

@@ -1,7 +1,10 @@
 """Accidents that Raft does not tolerate: wiped majorities, wiped founders, and restores that nobody notices."""
 
+import http.server
+import json
 import re
 import shutil
+import threading
 
 from checking import check, eventually, expect, expect_equal
 from cluster import can_write, free_port, request, scheme
@@ -146,6 +149,33 @@ def wiped_founder(ctx):
     expect(not founder.healthy(), "the founder is healthy")
     advice = eventually(lambda: re.search(r"-accept-state-at (\d+)", founder.output()), WAIT, "the advice in the log")
     restart_once_with(ctx, founder, f"--accept-state-at={advice[1]}")
+
+
+@check("accident-split-before-the-bootstrap")
+def split_before_the_bootstrap(ctx):
+    """A wiped member can be suspended before it has a bootstrap. That moment is too short to aim at, so a mock takes its place."""
+    members = ctx.static_cluster()
+    members[2].kill()
+    health = {"health": "false", "reason": "RAFT NO LEADER"}
+
+    class Wiped(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(503 if self.headers["X-Quorate-Bootstrap"] == "any" else 421)
+            self.send_header("X-Quorate-Bootstrap", "none")
+            self.end_headers()
+            self.wfile.write(json.dumps(health).encode())
+
+        def log_message(self, *_):
+            pass
+
+    server = http.server.HTTPServer((members[2].host, members[2].client_port), Wiped)
+    ctx.cleanups += [server.server_close, server.shutdown]
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    ctx.wait_healthy(members[:2])
+    printed = etcdctl(ctx, members[0], "cluster-health").stdout
+    expect("cluster is degraded" in printed, f"cluster-health without an alarm: {printed}")
+    health["reason"] = "ALARM SPLIT"
+    expect_split(ctx, members[0])
 
 
 @check("accident-endpoints-of-two-clusters")

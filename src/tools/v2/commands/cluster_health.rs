@@ -135,6 +135,14 @@ async fn check_member(
                 let reason = reason(&shown, &error);
                 *has_other_cluster |= error.count_failures(FailureKind::OtherCluster) > 0;
                 writeln!(out, "failed to check the health of member {id} on {shown}: {reason}")?;
+                // A member that has lost its data can be suspended before its second cluster has a bootstrap.
+                if error.count_failures(FailureKind::NoCluster) > 0
+                    && let Ok(client) = client.on_way_to_any_cluster(way)
+                    && view(&Asked { client, url: way.url.clone(), label: label.clone() }).await.has_alarm
+                {
+                    *has_other_cluster = true;
+                    writeln!(out, "{} has the alarm SPLIT", printable(&label))?;
+                }
             }
         }
     }
