@@ -13,6 +13,8 @@ function connect({ ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE, ETCDCTL_KEY_FILE, ETCDCTL
       certChain: readFileSync(ETCDCTL_CERT_FILE),
       privateKey: readFileSync(ETCDCTL_KEY_FILE),
     };
+    // grpc-js uses the host as the TLS server name, and Node refuses an IP address there.
+    options.grpcOptions = { 'grpc.ssl_target_name_override': 'localhost' };
   }
   if (ETCDCTL_USERNAME) {
     const [username, password] = ETCDCTL_USERNAME.split(':');
