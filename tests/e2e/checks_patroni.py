@@ -10,6 +10,7 @@ import signal
 import sys
 import tempfile
 import threading
+import time
 
 import psycopg2
 from checking import check, eventually, expect, expect_equal
@@ -139,6 +140,11 @@ def delete_and_undo(ctx, members, leader, replica, api):
         client.v2("DELETE", prefix, recursive="true") if api == "v2" else client.delete(prefix)
         return revision
 
+    def is_quiet():
+        before = client.revision()
+        time.sleep(2)
+        return client.revision() == before
+
     def expect_switchover(is_seen):
         eventually(lambda: all(node.sees_switchover() == is_seen for node in nodes), 90, f"both nodes see a switchover: {is_seen}", 0.5)
 
@@ -149,6 +155,7 @@ def delete_and_undo(ctx, members, leader, replica, api):
     # Stopped nodes cannot write their keys again, so all keys are those of the undo, with their TTLs and leases.
     for node in nodes:
         node.patroni.pause()
+    eventually(is_quiet, 90, "the writes that the nodes had already sent are applied")
     revision = delete()
     quorate(ctx, "undo", prefix, "--to", revision, "--yes", *endpoints(members), says=f"restore {prefix}leader")
     expect_equal(client.values(prefix), client.values(prefix, revision=revision), "the keys of Patroni after the undo")
