@@ -21,6 +21,9 @@ finish_all() {
     if [ $code -eq 0 ]; then echo "$0: passed in $SECONDS s"; else echo "$0: failed in step: ${step:-start}" >&2; fi
 }
 trap finish_all EXIT
+# After a signal, the exit trap would otherwise see the code of the last step that has ended, and print "passed".
+trap 'exit 130' INT
+trap 'exit 143' TERM
 
 # run STEP...: runs steps one after the other.
 run() {
