@@ -73,7 +73,7 @@ def value() -> str:
 
 
 def fill_v3(member: Member, keys: int) -> int:
-    """Writes keys, a tenth as many leases, and a hundredth as many services, users and roles. Returns the last revision."""
+    """Writes keys, a lease for every 10, and a service instance, a user and a role for every 100. Returns the last revision."""
     few = range(keys // 100)
     send_all(member, (("POST", "/v3/lease/grant", {"ID": LARGE_LEASE + number, "TTL": 3600}) for number in range(keys // 10)))
     send_all(member, (("POST", "/v3/auth/role/add", {"name": name}) for name in (LARGE_ROLE, *(f"role-{number}" for number in few))))
@@ -89,7 +89,7 @@ def fill_v3(member: Member, keys: int) -> int:
 
 
 def fill_v2(member: Member, keys: int) -> int:
-    """Writes keys, and a hundredth as many roles. Returns the last index."""
+    """Writes keys, and a role for every 100. Returns the last index."""
     send_all(member, (("PUT", f"/v2/auth/roles/role-{number}", {"role": f"role-{number}"}) for number in range(keys // 100)))
     send_all(member, (("PUT", f"/v2/keys{key(number)}", f"value={value()}") for number in range(keys)))
     return int(ask(member, "PUT", "/v2/keys/app/last", "value=end")["node"]["modifiedIndex"])
