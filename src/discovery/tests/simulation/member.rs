@@ -8,8 +8,8 @@ use crate::discovery::registry::{CLUSTER_NAME, registration_value};
 use crate::fleet::{Claim, Token as DiscoveryToken};
 use crate::member::ids;
 use crate::replica::{
-    CommandVersions, Effect, HealingSettings, Input, LogPosition, LogWrite, MemberChange, MemberInfo,
-    Participation, Recovered, Replica, ReplicaConfig, Reply, State, Thresholds, Token,
+    CommandVersions, Effect, HealingSettings, Input, LogPosition, LogRead, LogWrite, MemberChange,
+    MemberInfo, Participation, Recovered, Replica, ReplicaConfig, Reply, State, Thresholds, Token,
 };
 use crate::store::{Command, HistoryLimits, Key};
 use raft::eraftpb::{Entry, HardState};
@@ -52,6 +52,13 @@ impl Data {
     ) -> Self {
         let state = State::joining(cluster, members, LIMITS);
         Self { id, state, entries: Vec::new(), hard_state: HardState::default(), peer_urls }
+    }
+
+    fn read(&self, LogRead { after, last, .. }: LogRead) -> Option<(LogPosition, Vec<Entry>)> {
+        let mut positions = self.entries.iter().map(LogPosition::of).chain([self.state.applied]);
+        let position = positions.find(|position| position.index == after)?;
+        let entries = self.entries.iter().filter(|entry| (after + 1..=last).contains(&entry.index));
+        Some((position, entries.cloned().collect()))
     }
 
     fn write(&mut self, write: LogWrite) {
@@ -127,6 +134,10 @@ impl World {
                 Effect::Write(write) => {
                     persisted = Some(Input::Persisted { number: write.number });
                     self.hosts[at].data.as_mut().unwrap().write(write);
+                }
+                Effect::ReadLog(request) => {
+                    let read = self.hosts[at].data.as_ref().unwrap().read(request);
+                    self.post(at, Input::LogRead { peer: request.peer, read });
                 }
                 Effect::Send { to, outgoing } => self.send(at, to, outgoing),
                 Effect::SendSnapshot(snapshot) => self.send_snapshot(at, snapshot),

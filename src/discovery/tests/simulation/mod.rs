@@ -144,6 +144,10 @@ impl World {
         }
     }
 
+    fn of_seed(seed: u64) -> Self {
+        Self::new(seed, Rules::Present, Accident::ALL.get(seed as usize % 12).copied())
+    }
+
     fn fresh(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
@@ -325,7 +329,7 @@ fn machines_with_a_token_form_one_cluster() {
     let (first, count): (u64, u64) = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(100));
     let (mut outcomes, mut seen, mut failures) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for seed in first..first + count {
-        let mut world = World::new(seed, Rules::Present, Accident::ALL.get(seed as usize % 12).copied());
+        let mut world = World::of_seed(seed);
         match world.run() {
             Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
             Err(problem) => failures.push((seed, problem)),
@@ -340,6 +344,17 @@ fn machines_with_a_token_form_one_cluster() {
         assert!(outcomes[&Outcome::Formed] * 10 > count * 6, "too many seeds lose a majority");
         assert_eq!(seen.len(), 10, "a rare event has not occurred");
     }
+}
+
+fn assert_clusters_form(seeds: &[u64]) {
+    for seed in seeds {
+        assert_eq!(World::of_seed(*seed).run(), Ok(Outcome::Formed), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_member_catches_up_from_the_disk_of_its_leader() {
+    assert_clusters_form(&[389_847_666_801_210, 389_847_666_802_901]);
 }
 
 #[test]

@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    fn post(&mut self, at: usize, input: Input) {
+    pub(super) fn post(&mut self, at: usize, input: Input) {
         let peer = (at, self.member(at).run);
         self.network.under_way.entry(self.now + STEP_MS).or_default().push((peer, input));
     }
