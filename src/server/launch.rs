@@ -40,6 +40,7 @@ use crate::tls::{Listener, Tunnel};
 use crate::transfer::migration;
 use crate::transport::{PeerIdentity, Transport, TransportConfig};
 use axum::Router;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -406,7 +407,7 @@ impl Launch<'_> {
         }
 
         // Its place in the cluster.
-        let (introduction, introduced) = watch::channel(Vec::new());
+        let (introduction, introduced) = watch::channel(BTreeMap::new());
         if let Some(agent) = agent {
             let (handle, departing, crowded_out) = (handle.clone(), departing.clone(), crowded_out.clone());
             tasks.spawn_until_stopped(async move {

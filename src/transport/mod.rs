@@ -48,7 +48,7 @@
 //!
 //! Such a member may still move in two cases. If its ID is the fingerprint of its key, as for members from a
 //! token, the ID takes the place of the record. Otherwise, the new URL must be in the receiver's own
-//! `-initial-cluster`.
+//! `-initial-cluster`, or another member must list it ([`Transport::set_introduced`]).
 //!
 //! A cluster secret only decides who may connect to the port. Each member still proves its own key, so a thief
 //! of the secret cannot pose as a member, and `member remove` makes a stolen key worthless.
@@ -240,6 +240,12 @@ impl Transport {
     /// after the listed ones.
     pub fn set_hints(&self, urls: BTreeMap<u64, Vec<String>>) {
         self.0.peers.set_hints(urls);
+    }
+
+    /// Sets the URLs that another member lists for the peers, by member id. Unlike a hint, such a URL counts for a
+    /// peer whose key is not recorded yet, so the caller must have authenticated that member.
+    pub fn set_introduced(&self, urls: &BTreeMap<u64, Vec<String>>) {
+        self.0.peers.set_introduced(urls);
     }
 
     /// Returns the first of `urls` at which another process with the data of this member answers.

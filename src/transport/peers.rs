@@ -79,6 +79,14 @@ impl Peers {
         }
     }
 
+    /// Sets [`Addresses::introduced`] of the current peers.
+    pub(super) fn set_introduced(&self, urls: &BTreeMap<u64, Vec<String>>) {
+        for (id, peer) in self.current.load().iter() {
+            let introduced = urls.get(id).cloned().unwrap_or_default();
+            peer.verifier.set_addresses(|addresses| addresses.introduced = introduced);
+        }
+    }
+
     /// Removes all peers, and returns them and their tasks. The caller must end them. Returns
     /// `None` if this was called before.
     pub(super) fn close(&self) -> Option<(Vec<Arc<Peer>>, JoinSet<()>)> {

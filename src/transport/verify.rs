@@ -6,7 +6,8 @@
 //! address, where it must answer.
 //!
 //! A member may move before the cluster has recorded its key. If its ID is the fingerprint of that key, the ID
-//! takes the place of the record. Otherwise, only an address from this member's own `-initial-cluster` counts.
+//! takes the place of the record. Otherwise, only an address from this member's own `-initial-cluster` counts,
+//! or one that the cluster has listed since. A new member knows no keys until it gets its first entries.
 //!
 //! As long as no key is recorded for a member, any host can claim to be it. False claims must be cheap,
 //! and must not lock out the real member. Therefore, only [`WAITING_MAX`] callers can wait at a time, the
@@ -44,6 +45,8 @@ const LISTED_ADDRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Addresses {
     /// The URLs that the cluster lists.
     pub(super) listed: Vec<String>,
+    /// The URLs that another member lists. Its state may be newer.
+    pub(super) introduced: Vec<String>,
     /// The URLs at which the peer answered when it no longer did at the listed ones.
     pub(super) moved_to: Vec<String>,
     /// URLs from the configuration of this member, or from a discovery service. They may be wrong.
@@ -54,7 +57,7 @@ impl Addresses {
     /// Returns all URLs, in the order in which they should be tried.
     fn all(&self) -> Vec<String> {
         let mut all = self.listed.clone();
-        for url in self.moved_to.iter().chain(&self.hints) {
+        for url in self.moved_to.iter().chain(&self.introduced).chain(&self.hints) {
             if !all.contains(url) {
                 all.push(url.clone());
             }
@@ -108,7 +111,11 @@ impl Verifier {
             self.addresses.borrow().hints.iter().any(|hint| hint == url)
                 && self.shared.config.configured_urls.iter().any(|configured| configured.as_str() == url)
         };
-        incarnation == self.peer || self.shared.inbox.known_incarnation(self.peer) != 0 || is_configured()
+        let is_introduced = || self.addresses.borrow().introduced.iter().any(|introduced| introduced == url);
+        incarnation == self.peer
+            || self.shared.inbox.known_incarnation(self.peer) != 0
+            || is_configured()
+            || is_introduced()
     }
 
     /// Returns whether a certificate is for the host of a listed URL. A member that has moved is also

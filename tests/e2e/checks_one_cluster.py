@@ -60,6 +60,21 @@ def early_start_with_a_token(ctx):
     fleet.expect_keys(["/own"], machines)
 
 
+@check("early-start-and-a-move-during-a-join", timeout=300, needs=[BRIDGE])
+def move_during_a_join(ctx):
+    """The ID of the leader does not prove its key, and the new member has no entries that record it."""
+    fleet = SecretFleet(ctx)
+    leader, late = run_without_settings(fleet.create(), "/own"), fleet.create()
+    ctx.wait_healthy([leader.start()], PATIENCE)
+    fleet.block(late, fleet.PEER_PORT)
+    late.start()
+    wait_for((late.data / "member/identity").exists, "the cluster admits the new machine")
+    leader.stop()
+    moved = copy_disk(leader, fleet.create()).start()
+    fleet.unblock(late)
+    fleet.expect_keys(["/own"], [moved, late])
+
+
 @check("early-start-with-a-list", timeout=300, needs=[BRIDGE])
 def early_start_with_a_list(ctx):
     fleet = SecretFleet(ctx)

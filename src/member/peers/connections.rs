@@ -66,6 +66,13 @@ impl Peers {
         }
     }
 
+    /// Sets the URLs that another member lists. Ignored before the transport has started.
+    pub(crate) fn set_introduced(&self, urls: &BTreeMap<u64, Vec<String>>) {
+        if let Some(transport) = &*self.transport.load() {
+            transport.set_introduced(urls);
+        }
+    }
+
     /// Returns the URL at which another process with a copy of this data directory answers, if any.
     pub(crate) async fn find_copy(&self, urls: &[String]) -> Option<String> {
         let transport = self.transport.load_full()?;

@@ -34,8 +34,8 @@ pub(crate) fn initial_cluster(
 
 /// What tells a member where a copy of it may run.
 pub(crate) struct Own {
-    /// The peer URLs that other members list for this one.
-    pub introduced: watch::Receiver<Vec<String>>,
+    /// The peer URLs that other members list, by member ID.
+    pub introduced: watch::Receiver<BTreeMap<u64, Vec<String>>>,
     /// This start has made the member a cluster of its own.
     pub is_recovered: bool,
 }
@@ -57,9 +57,19 @@ pub(crate) async fn find_members(
     };
     tokio::select! {
         () = search => {}
+        () = follow_introductions(own.introduced.clone(), &peers) => {}
         () = stop_if_copied(&handle, &peers, &driver, own, &config) => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
+}
+
+/// Lets the transport find the peers where the cluster lists them now. A member that has just joined knows no keys, so
+/// it would otherwise never accept a leader that has moved since.
+async fn follow_introductions(mut introduced: watch::Receiver<BTreeMap<u64, Vec<String>>>, peers: &Peers) {
+    while introduced.changed().await.is_ok() {
+        peers.set_introduced(&introduced.borrow_and_update());
+    }
+    std::future::pending().await
 }
 
 /// Stops this member if another process with a copy of its data directory answers at the address that the
@@ -92,7 +102,7 @@ async fn stop_if_copied(
         if introduced.changed().await.is_err() {
             return std::future::pending().await;
         }
-        urls.clone_from(&introduced.borrow_and_update());
+        urls = introduced.borrow_and_update().get(&id).cloned().unwrap_or_default();
     }
 }
 

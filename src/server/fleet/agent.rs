@@ -32,10 +32,10 @@ pub(super) enum Host<'a> {
         /// The machine has a backup, so it does not register as a founder.
         restores: bool,
     },
-    /// `introduced` gets the peer URLs that the cluster lists for this member, whenever it had to ask.
+    /// `introduced` gets the peer URLs that the cluster lists, by member ID, whenever this member had to ask.
     Member {
         handle: &'a Handle,
-        introduced: &'a watch::Sender<Vec<String>>,
+        introduced: &'a watch::Sender<BTreeMap<u64, Vec<String>>>,
     },
     Forwarder(&'a SharedRoute),
 }
@@ -132,7 +132,7 @@ impl Agent {
         &self,
         identity: &Identity,
         handle: &Handle,
-        introduced: &watch::Sender<Vec<String>>,
+        introduced: &watch::Sender<BTreeMap<u64, Vec<String>>>,
     ) {
         let (cluster, id, incarnation) =
             (Some(identity.cluster_id), identity.member_id, identity.incarnation);
@@ -286,8 +286,7 @@ impl Agent {
 
     fn introduce(&self, host: Host<'_>, members: BTreeMap<u64, MemberInfo>) -> Event {
         if let Host::Member { handle, introduced } = host {
-            let own = members.get(&handle.status().id);
-            introduced.send_replace(own.map_or_default(|own| own.peer_urls.clone()));
+            introduced.send_replace(members.iter().map(|(id, info)| (*id, info.peer_urls.clone())).collect());
             // After a failure, the next round tries again.
             _ = handle.introduce(members);
         }

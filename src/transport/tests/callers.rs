@@ -63,6 +63,24 @@ async fn a_member_with_a_recorded_key_can_move() {
     assert!(refused.message().contains("does not answer at its listed address"), "{refused}");
 }
 
+/// A new member has the addresses from the time at which it joined, and no keys.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_recorded_key_is_found_where_another_member_lists_it() {
+    let (a, mut b) = (Member::start(0xa).await, Member::start(0xb).await);
+    let moved = BTreeMap::from([(0xa, vec![a.url()])]);
+    b.transport.set_peers(BTreeMap::from([(0xa, vec![format!("http://{}", free_address())])]));
+    b.transport.set_hints(moved.clone());
+    a.set_peers(&[(0xb, &b)]);
+    let refused = exchange(&b, a.identity()).await.unwrap_err();
+    assert!(refused.message().contains("nothing proves that it has moved"), "{refused}");
+
+    b.transport.set_hints(BTreeMap::from([(0xa, Vec::new())]));
+    b.transport.set_introduced(&moved);
+    b.expect(Event::Connected(0xa)).await;
+    exchange(&b, a.identity()).await.expect("it answers at the introduced address");
+    exchange(&b, impostor(0xa)).await.expect_err("another process answers there");
+}
+
 /// Forwards connections to another address. Returns its own URL.
 pub(super) async fn forward(to: SocketAddr, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -357,6 +357,17 @@ fn a_member_catches_up_from_the_disk_of_its_leader() {
     assert_clusters_form(&[389_847_666_801_210, 389_847_666_802_901]);
 }
 
+/// The ID of these leaders is no fingerprint, because they were restored or have begun alone.
+#[test]
+fn a_new_member_finds_a_leader_that_has_moved_since_the_join() {
+    assert_clusters_form(&[
+        389_847_666_800_524,
+        389_847_666_801_017,
+        389_847_666_802_781,
+        389_847_666_804_700,
+    ]);
+}
+
 #[test]
 fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);

@@ -139,7 +139,11 @@ impl World {
                 self.seen.insert("a machine joins a running cluster");
                 self.become_member(at, Data::joining(cluster, id, members, self.hosts[at].peer_urls()));
             }
-            Action::Introduce(members) => self.tell(at, Input::Introduced { members }),
+            Action::Introduce(members) => {
+                self.member(at).connections.introduced =
+                    members.iter().map(|(id, info)| (*id, info.peer_urls.clone())).collect();
+                self.tell(at, Input::Introduced { members });
+            }
             Action::ReportRefusal => self.tell(at, Input::Refused),
             Action::ReportSplit(_) => self.fail("two clusters"),
             Action::Quit(_) => self.stop(at),

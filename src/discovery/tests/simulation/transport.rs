@@ -1,8 +1,9 @@
 //! Connects members by the rules of `transport::verify`, and carries their messages.
 //!
 //! A member is found at its listed address. It is found at another one only if it advertises that address, and if its
-//! ID or the cluster's record proves its key.
+//! ID or the cluster's record proves its key, or another member lists it there.
 
+use super::member::Member;
 use super::{STEP_MS, World, url_of};
 use crate::replica::{COMMAND_VERSION, Input, MemberChange, Outgoing, Refused, SnapshotToSend, Token};
 use rand::RngExt as _;
@@ -33,6 +34,7 @@ pub(super) struct Connections {
     open: BTreeMap<u64, Peer>,
     /// The URLs that callers have named, and at which they have answered.
     moved_to: BTreeMap<u64, Vec<String>>,
+    pub(super) introduced: BTreeMap<u64, Vec<String>>,
     pub(super) hints: BTreeMap<u64, Vec<String>>,
 }
 
@@ -69,14 +71,16 @@ impl World {
 
     /// The host at which the member `at` finds the member `id` at one of these URLs.
     fn find(&self, at: usize, id: u64, urls: &[String]) -> Option<usize> {
-        let replica = &self.hosts[at].member.as_ref().filter(|_| self.is_online(at))?.replica;
+        let Member { replica, connections, .. } =
+            self.hosts[at].member.as_ref().filter(|_| self.is_online(at))?;
         let known = replica.roster().get(id)?.incarnation;
         urls.iter().find_map(|url| {
             let other = self.host_at(url)?;
             let (host, member) = (&self.hosts[other], self.hosts[other].member.as_ref()?);
             let is_member =
                 member.id == id && member.replica.state().cluster_id == replica.state().cluster_id;
-            let may_move = host.peer_urls().contains(url) && (host.key == id || known != 0);
+            let is_introduced = connections.introduced.get(&id).is_some_and(|urls| urls.contains(url));
+            let may_move = host.peer_urls().contains(url) && (host.key == id || known != 0 || is_introduced);
             let is_right_place = may_move || self.listed(at, id).contains(url);
             (is_member && [0, host.key].contains(&known) && is_right_place).then_some(other)
         })
@@ -84,7 +88,7 @@ impl World {
 
     fn find_anywhere(&self, at: usize, id: u64) -> Option<usize> {
         let connections = &self.hosts[at].member.as_ref()?.connections;
-        let further = [&connections.moved_to, &connections.hints]
+        let further = [&connections.moved_to, &connections.introduced, &connections.hints]
             .map(|urls| urls.get(&id).cloned().unwrap_or_default());
         self.find(at, id, &[self.listed(at, id), further.concat()].concat())
     }
