@@ -52,6 +52,20 @@ pub(crate) async fn read_token(
     attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
+/// Like [`Token::step_for_lone`], but a claim is the member's own only if its data directory `may_have_claimed` the token.
+///
+/// All members that have begun with the default settings have the same cluster ID, and one of them may have got the address
+/// with which another one has claimed the token.
+pub(crate) fn lone_step(
+    token: &Token,
+    cluster: u64,
+    peer_urls: &[String],
+    has_data: bool,
+    may_have_claimed: bool,
+) -> LoneStep {
+    token.step_for_lone(cluster, if may_have_claimed { peer_urls } else { &[] }, has_data)
+}
+
 /// Takes an unused token for a cluster with a single member, and returns its size. Returns `None` if it belongs to
 /// another cluster. A claim can be repeated. It waits for the service as long as a founder does.
 pub(crate) async fn claim_token(

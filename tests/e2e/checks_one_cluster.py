@@ -60,6 +60,16 @@ def early_start_with_a_token(ctx):
     fleet.expect_keys(["/own"], machines)
 
 
+@check("early-start-at-the-address-of-another", timeout=300, needs=[BRIDGE])
+def early_start_at_another_address(ctx):
+    """Both have the default cluster ID, and the token still has the address at which the first one has taken it."""
+    fleet = SecretFleet(ctx)
+    first, twin = (run_without_settings(fleet.create(), key) for key in ("/own", "/twin"))
+    wait_for_log([first.start()], "has taken the unused discovery token")
+    first.stop()
+    expect_stop(copy_disk(twin, wipe(first)).start(), "belongs to another cluster")
+
+
 @check("early-start-and-a-move-during-a-join", timeout=300, needs=[BRIDGE])
 def move_during_a_join(ctx):
     """The ID of the leader does not prove its key, and the new member has no entries that record it."""

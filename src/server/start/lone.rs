@@ -73,7 +73,8 @@ pub(in crate::server) async fn check(config: &Config, tls: &TlsPorts) -> Result<
 
     let checked = match config.bootstrap() {
         Ok(Bootstrap::Discovery { service }) => {
-            check_token(config, &dir, &service, owner.cluster_id, has_data).await?
+            let has_had_token = has_used_settings || notes::is_restored(&dir)?;
+            check_token(config, &dir, &service, owner.cluster_id, has_data, has_had_token).await?
         }
         Ok(_) if !has_data => Checked::Discarded,
         Err(error) if !has_data => return Err(error.into()),
@@ -106,21 +107,29 @@ async fn check_token(
     service: &discovery::DiscoveryService,
     cluster: u64,
     has_data: bool,
+    has_had_token: bool,
 ) -> Result<Checked, StartError> {
     let urls = config.own_peer_urls();
     let token = discovery::await_token(service, ids::cluster_id).await?;
-    match token.step_for_lone(cluster, &urls, has_data) {
+    let may_have_claimed = has_had_token || notes::token_claim(dir)?.as_ref() == Some(&urls);
+    let size = match discovery::lone_step(&token, cluster, &urls, has_data, may_have_claimed) {
         LoneStep::Discard => return Ok(Checked::Discarded),
-        LoneStep::Refuse => return Err(refusal(config, "its discovery token belongs to another cluster")),
+        LoneStep::Refuse => None,
         // A start may have ended between the claim and the notes.
         LoneStep::Continue if notes::is_founded_by_token(dir)? => return Ok(Checked::Own),
-        LoneStep::Continue | LoneStep::Claim => {}
-    }
-    let size = discovery::claim_token(service, ids::cluster_id, cluster, &urls).await?;
-    let size = size.ok_or_else(|| refusal(config, "its discovery token belongs to another cluster"))?;
+        LoneStep::Continue | LoneStep::Claim => {
+            notes::save_token_claim(dir, &urls)?;
+            discovery::claim_token(service, ids::cluster_id, cluster, &urls).await?
+        }
+    };
+    let Some(size) = size else {
+        notes::forget_token_claim(dir)?;
+        return Err(refusal(config, "its discovery token belongs to another cluster"));
+    };
     tracing::info!(url = %service, "this member has taken the unused discovery token");
     notes::save_token_size(dir, size)?;
     notes::save_founded_by_token(dir)?;
+    notes::forget_token_claim(dir)?;
     Ok(Checked::Own)
 }
 

@@ -3,6 +3,7 @@
 use super::member::Data;
 use super::service::Write;
 use super::{Host, Rules, World, url_of};
+use crate::discovery::lone_step;
 use crate::discovery::registry::{CLUSTER_NAME, registration_value};
 use crate::fleet::{AddressChoice, Check, KeyOwner, LoneStep, Path, Token, urls_of_original};
 use crate::replica::MemberInfo;
@@ -110,7 +111,7 @@ impl World {
         if self.rules != Rules::Present {
             return true;
         }
-        if self.hosts[at].background.lone.is_some() && !self.check_lone(at) {
+        if self.hosts[at].background.lone.is_some() && !self.check_lone(at, false) {
             return false;
         }
         let host = &mut self.hosts[at];
@@ -176,17 +177,18 @@ impl World {
     }
 
     /// Does what `server::start::lone` and a restore do. The operator empties a machine that refuses to start.
-    fn check_lone(&mut self, at: usize) -> bool {
+    fn check_lone(&mut self, at: usize, has_claimed: bool) -> bool {
         if !self.service.is_up() {
             return false;
         }
         let (host, token) = (&mut self.hosts[at], self.service.owner().map_or(Token::Open, Token::Owned));
         let (data, urls) = (host.data.as_ref().unwrap(), host.peer_urls());
-        match token.step_for_lone(data.state.cluster_id, &urls, host.background.lone == Some(true)) {
+        match lone_step(&token, data.state.cluster_id, &urls, host.background.lone == Some(true), has_claimed)
+        {
             LoneStep::Claim => {
                 self.service
                     .apply(&Write::Register(data.state.cluster_id, registration_value(CLUSTER_NAME, &urls)));
-                return self.check_lone(at);
+                return self.check_lone(at, true);
             }
             LoneStep::Continue => {
                 self.seen.insert("a lone member takes the token");

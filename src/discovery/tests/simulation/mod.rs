@@ -369,6 +369,11 @@ fn a_new_member_finds_a_leader_that_has_moved_since_the_join() {
 }
 
 #[test]
+fn a_lone_member_does_not_inherit_a_token_with_an_address() {
+    assert_clusters_form(&[389_847_666_802_696, 389_847_666_803_020, 389_847_666_804_688]);
+}
+
+#[test]
 fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
     for seed in 0..100 {
