@@ -69,7 +69,7 @@ async fn follow_introductions(mut introduced: watch::Receiver<BTreeMap<u64, Vec<
     while introduced.changed().await.is_ok() {
         peers.set_introduced(&introduced.borrow_and_update());
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Stops this member if another process with a copy of its data directory answers at the address that the
