@@ -51,6 +51,10 @@ const TOKEN_SIZE: &str = "token-size";
 /// missing while they equal those in the identity.
 const PEER_URLS: &str = "peer-urls";
 
+/// Name of the note that exists while the cluster may list peer URLs that this member has proposed, and that are not in
+/// [`PEER_URLS`] yet.
+const MOVING: &str = "moving";
+
 /// Name of the note with the encoded [`Recoveries`].
 const RECOVERIES: &str = "recoveries";
 
@@ -162,8 +166,18 @@ pub(crate) fn last_peer_urls(data_dir: &Path) -> Option<Vec<String>> {
 }
 
 pub(crate) fn save_last_peer_urls(dir: &DataDir, urls: &[String]) {
-    if let Err(error) = save_json(dir, PEER_URLS, &urls) {
+    if let Err(error) = save_json(dir, PEER_URLS, &urls).and_then(|()| dir.remove_note(MOVING)) {
         tracing::warn!(%error, "could not save the peer URLs of this start");
+    }
+}
+
+pub(crate) fn is_moving(dir: &DataDir) -> bool {
+    dir.note(MOVING).is_ok_and(|note| note.is_some())
+}
+
+pub(crate) fn save_moving(dir: &DataDir) {
+    if let Err(error) = dir.save_note(MOVING, b"") {
+        tracing::warn!(%error, "could not record that this member changes its peer URLs");
     }
 }
 

@@ -227,7 +227,7 @@ impl Origin {
         let is_founder = notes::is_founded_by_token(dir)?;
         let is_restored = restored::is_restored_for_fleet(config, dir)?;
         Ok(Self {
-            address: OwnAddress::new(config, dir, identity),
+            address: OwnAddress::new(config, dir, &identity.peer_urls),
             token_size: notes::token_size(dir)?,
             dir: Arc::downgrade(dir),
             first_settings: config.first_healing_settings(is_founder || is_restored),

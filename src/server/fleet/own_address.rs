@@ -11,14 +11,15 @@ use crate::server::port_settings::transport_config;
 use crate::server::start::member::RecoveredMember;
 use crate::server::tls::TlsPorts;
 use crate::server::wiring::peer_identity;
-use crate::storage::{DataDir, Identity};
+use crate::storage::DataDir;
 use crate::transport::find_copy;
 use std::sync::{Arc, Weak};
 
-/// The peer URLs in the settings of this start and of the one before.
+/// The peer URLs in the settings of this start.
 pub(crate) struct OwnAddress {
     present: Vec<String>,
-    previous: Vec<String>,
+    /// Whether an earlier start may have given other URLs to the cluster.
+    has_changed: bool,
     /// Whether the data directory needs a note with the present URLs.
     lacks_note: bool,
     /// A member that has stopped must not keep its lock.
@@ -26,12 +27,12 @@ pub(crate) struct OwnAddress {
 }
 
 impl OwnAddress {
-    pub(crate) fn new(config: &Config, dir: &Arc<DataDir>, identity: &Identity) -> Self {
+    pub(crate) fn new(config: &Config, dir: &Arc<DataDir>, first_urls: &[String]) -> Self {
         let (present, noted) = (config.own_peer_urls(), notes::last_peer_urls(&config.data_dir()));
         // `-peer-addr auto` reads the note before it can read the identity.
         let is_automatic = noted.is_none() && config.peer_address_source.is_some();
-        let previous = noted.unwrap_or_else(|| identity.peer_urls.clone());
-        Self { lacks_note: is_automatic || present != previous, present, previous, dir: Arc::downgrade(dir) }
+        let has_changed = present != noted.as_deref().unwrap_or(first_urls) || notes::is_moving(dir);
+        Self { lacks_note: is_automatic || has_changed, present, has_changed, dir: Arc::downgrade(dir) }
     }
 
     /// Must run after the member has applied its log, and before it admits a machine, which accepts only the listed address.
@@ -42,8 +43,9 @@ impl OwnAddress {
         let listed = summary.members.get(&id).map(|member| &member.peer_urls);
         if let Some(listed) = listed.filter(|listed| **listed != self.present)
             && has_one_voter(&summary)
-            && self.present != self.previous
+            && self.has_changed
         {
+            self.begin_move();
             let (old, new) = (listed.join(","), self.present.join(","));
             let change = MemberChange::Move { id, peer_urls: self.present.clone() };
             if let Err(error) = handle.change_members(change).await {
@@ -51,6 +53,18 @@ impl OwnAddress {
             }
             tracing::info!(old, new, "this member has moved: updated its peer URLs");
         }
+        self.finish();
+    }
+
+    /// The process may end after the cluster has stored the move. The next start must then not take the listed URLs for
+    /// those of an operator.
+    fn begin_move(&self) {
+        if let Some(dir) = self.dir.upgrade() {
+            notes::save_moving(&dir);
+        }
+    }
+
+    fn finish(self) {
         if let Some(dir) = self.dir.upgrade().filter(|_| self.lacks_note) {
             notes::save_last_peer_urls(&dir, &self.present);
         }
@@ -85,4 +99,22 @@ pub(crate) async fn check_no_original(
 /// With more voters, another one has accepted the new address and records it.
 pub(super) fn has_one_voter(summary: &Summary) -> bool {
     summary.member_infos.values().filter(|member| !member.standby).count() == 1
+}
+
+#[cfg(test)]
+#[test]
+fn a_start_at_the_old_address_corrects_an_interrupted_move() {
+    let path = tempfile::tempdir().unwrap();
+    let dir = Arc::new(DataDir::open_with_wal(path.path(), None).unwrap());
+    let config = |host| Config {
+        data_dir: Some(path.path().to_owned()),
+        initial_advertise_peer_urls: vec![HttpUrl::new(host, 1)],
+        ..Config::default()
+    };
+    let start = |host| OwnAddress::new(&config(host), &dir, &config("old").own_peer_urls());
+    assert!(!start("old").has_changed);
+    start("new").begin_move();
+    assert!(start("old").has_changed && start("new").has_changed);
+    start("old").finish();
+    assert!(!start("old").has_changed);
 }

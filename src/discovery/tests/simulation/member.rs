@@ -32,6 +32,8 @@ pub(super) struct Data {
     hard_state: HardState,
     /// The peer URLs of the last start.
     pub(super) peer_urls: Vec<String>,
+    /// The member has proposed other ones since then.
+    is_moving: bool,
 }
 
 impl Data {
@@ -41,7 +43,7 @@ impl Data {
             State::founding(ids::cluster_id(&members.keys().copied().collect::<Vec<_>>()), members, LIMITS);
         let LogPosition { index, term } = LogPosition::FOUNDING;
         let hard_state = HardState { term, commit: index, ..HardState::default() };
-        Self { id, state, entries: Vec::new(), hard_state, peer_urls }
+        Self { id, state, entries: Vec::new(), hard_state, peer_urls, is_moving: false }
     }
 
     pub(super) fn joining(
@@ -51,7 +53,11 @@ impl Data {
         peer_urls: Vec<String>,
     ) -> Self {
         let state = State::joining(cluster, members, LIMITS);
-        Self { id, state, entries: Vec::new(), hard_state: HardState::default(), peer_urls }
+        Self { id, state, entries: Vec::new(), hard_state: HardState::default(), peer_urls, is_moving: false }
+    }
+
+    fn has_changed(&self, peer_urls: &[String]) -> bool {
+        self.peer_urls != peer_urls || self.is_moving
     }
 
     fn read(&self, LogRead { after, last, .. }: LogRead) -> Option<(LogPosition, Vec<Entry>)> {
@@ -218,7 +224,8 @@ impl World {
         let has_one_voter = state.members.values().filter(|member| !member.standby).count() == 1;
         let input = if !member.is_announced {
             Input::Announce { token, name, client_urls: peer_urls }
-        } else if has_one_voter && !is_listed && data.peer_urls != peer_urls {
+        } else if has_one_voter && !is_listed && data.has_changed(&peer_urls) {
+            data.is_moving = true;
             self.seen.insert("the only voter has moved");
             Input::Change { token, change: MemberChange::Move { id, peer_urls } }
         } else if state.healing.is_none() && state.enabled_version != 0 {
@@ -226,6 +233,7 @@ impl World {
             Input::Change { token, change: MemberChange::Configure { id, settings, only_if_unset: true } }
         } else {
             (data.peer_urls, host.background.last_address) = (peer_urls, Some(host.advertised));
+            data.is_moving = false;
             let command = Command::Set {
                 key: key_of(token.0),
                 value: "".into(),
@@ -249,7 +257,7 @@ impl World {
     pub(super) fn may_admit(&self, at: usize, peer_urls: &[String]) -> bool {
         let member = self.hosts[at].member.as_ref().unwrap();
         let members = &member.replica.state().members;
-        let is_starting = self.hosts[at].data.as_ref().unwrap().peer_urls != self.hosts[at].peer_urls();
+        let is_starting = self.hosts[at].data.as_ref().unwrap().has_changed(&self.hosts[at].peer_urls());
         let lives = |id: u64| id == member.id || self.connected(at, id).is_some();
         let may_have_moved = is_starting && members.values().filter(|member| !member.standby).count() == 1;
         !may_have_moved && !members.iter().any(|(id, info)| info.peer_urls == peer_urls && lives(*id))

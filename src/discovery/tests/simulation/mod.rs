@@ -374,6 +374,11 @@ fn a_lone_member_does_not_inherit_a_token_with_an_address() {
 }
 
 #[test]
+fn the_only_voter_returns_to_its_address_after_an_interrupted_move() {
+    assert_clusters_form(&[389_847_666_809_381, 389_847_666_813_872, 389_847_666_819_065]);
+}
+
+#[test]
 fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
     for seed in 0..100 {
