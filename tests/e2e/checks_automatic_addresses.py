@@ -64,6 +64,23 @@ def late_network(ctx):
     expect(not any(CHANGES in machine.output() for machine in machines), "an address has changed")
 
 
+@check("auto-for-the-only-member", timeout=200, needs=[BRIDGE])
+def only_member(ctx):
+    """It has run with the address of its uplink, which no other machine reaches."""
+    fleet = SecretFleet(ctx, size=1)
+    machine = fleet.create()
+    add_uplink(fleet, machine)
+    ctx.wait_healthy([machine.start()], 60)
+    machine.stop()
+    set_flag(machine, "-peer-addr", "192.168.7.1:7001").start()
+    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    machine.stop()
+    wait_for_log([set_flag(machine, "-peer-addr", "auto").start()], "the address is from the last start")
+    wait_for_log([machine], CHANGES)
+    expect_one_cluster(fleet, [machine])
+    fleet.expect_keys(["/formed"], [fleet.join()])
+
+
 def renumber_running(fleet, machine):
     set_vpn(fleet, machine, "del")
     machine.host = fleet.hosts.address(int(machine.host.split(".")[-1]) + 50)

@@ -57,6 +57,10 @@ impl AddressWatch {
             if let Some(listed) = with_own_entry(config) {
                 return listed;
             }
+            // The only member reaches its cluster with any address, so its last start proves nothing.
+            if choice.has_worked() && member.is_some_and(|member| member.summary().members.len() == 1) {
+                *choice = AddressChoice::new(self.machine.now(), current, false);
+            }
             let forwards = self.machine.lock().route().is_some_and(|route| route.path.is_usable());
             let is_called =
                 member.is_some_and(|member| member.traffic().peers.values().any(|peer| peer.is_calling));

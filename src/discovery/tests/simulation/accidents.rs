@@ -145,6 +145,11 @@ impl World {
             return;
         };
         let (now, host, is_online) = (Duration::from_millis(self.now), &self.hosts[at], self.is_online(at));
+        if choice.has_worked()
+            && host.member.as_ref().is_some_and(|member| member.replica.state().members.len() == 1)
+        {
+            choice = AddressChoice::new(now, host.advertised, false);
+        }
         let source = if is_online { host.address } else { UNREACHABLE };
         let calls =
             |other| host.member.as_ref().is_some_and(|member| self.connected(other, member.id).is_some());

@@ -379,6 +379,11 @@ fn the_only_voter_returns_to_its_address_after_an_interrupted_move() {
 }
 
 #[test]
+fn the_only_member_corrects_the_automatic_address_of_its_last_start() {
+    assert_clusters_form(&[389_847_666_814_536]);
+}
+
+#[test]
 fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
     for seed in 0..100 {
