@@ -97,6 +97,15 @@ impl State {
         self.enabled_version >= FOUNDINGS_VERSION && self.foundings.is_empty()
     }
 
+    /// Records the value that the leader has chosen when its state awaited one.
+    ///
+    /// If this state does not await it, its first entries are those of another bootstrap with the same terms.
+    /// That mixture is a history of its own. It gets another value, so the leader's next append shows the conflict.
+    pub(super) fn apply_founding(&mut self, value: u64) {
+        let own = if self.awaits_founding() { value } else { value.checked_add(1).unwrap_or(1) };
+        self.add_founding(own, false);
+    }
+
     /// Begins a new history after the applied position.
     pub(crate) fn add_founding(&mut self, value: u64, is_recovery: bool) {
         let LogPosition { index: after_index, term: after_term } = self.applied;

@@ -224,8 +224,8 @@ impl State {
         if entry.start_v3 && self.awaits_v3() {
             self.store.start_v3();
         }
-        if entry.founding != 0 && self.awaits_founding() {
-            self.add_founding(entry.founding, false);
+        if entry.founding != 0 && self.foundings.is_empty() {
+            self.apply_founding(entry.founding);
         }
         if entry.restart_ttls {
             self.store.restart_ttls(self.time);

@@ -1,7 +1,7 @@
 //! A cluster enables its command version and commits its random value before its first write, and needs only a
 //! quorum for that.
 
-use super::net::{NEXT_VERSION, Net, founding_state};
+use super::net::{NEXT_VERSION, Net, TICK, founding_state};
 use super::recovery::{copy, followers};
 use super::*;
 use crate::store::{Command, Key};
@@ -191,4 +191,31 @@ fn an_imported_ttl_does_not_run_before_the_bootstrap_is_complete() {
         net.run(ticks);
         assert_eq!(net.members[&1].state().store.contains(&key), exists);
     }
+}
+
+/// Two bootstraps have other announcements at the same positions, so `raft` takes their logs for one.
+#[test]
+fn a_member_with_the_first_entries_of_another_bootstrap_follows_no_further() {
+    let [mut first, mut net] = [0; 2].map(|_| elected([COMMAND_VERSION; 3], &[]));
+    announce(&mut first, &[1]);
+    announce(&mut net, &[2, 1, 3]);
+    assert_eq!(outcome(&net), (COMMAND_VERSION, true));
+
+    let mut entries = net.written(net.leader());
+    let foreign = first.written(first.leader());
+    assert_eq!(LogPosition::of(&foreign[1]), LogPosition::of(&entries[1]));
+    entries[1] = foreign[1].clone();
+    let mut state = founding_state(1..=3);
+    state.replay(&entries).unwrap();
+    let hard_state = net.members[&1].node.raft().hard_state();
+    net.start(3, state.clone(), state.applied, hard_state);
+
+    // Without a tick, no survey can show the difference.
+    let command =
+        Command::Set { key: Key::parse(b"/k"), value: "v".into(), dir: false, ttl: None, refresh: false };
+    net.now += TICK;
+    net.step(net.leader(), Input::Write { token: Token(2), command });
+    assert!(net.members[&net.leader()].state().applied.index > state.applied.index);
+    assert_eq!(net.members[&3].node.last_index(), state.applied.index);
+    assert_eq!(net.members[&3].split().map(|split| split.member), Some(net.leader()));
 }
