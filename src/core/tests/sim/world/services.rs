@@ -176,13 +176,15 @@ impl World {
             .iter()
             .filter_map(|other| other.replica.as_ref().filter(|_| other.leads()).zip(Some(other.id)));
         let (leader, id) = leaders.max_by_key(|(leader, _)| leader.status().term)?;
+        let shuns_leader = replica.split().is_some() && replica.status().leader != id;
         if replica.participation() != Participation::Full || !leader.state().members.contains_key(&member.id)
         {
             Some("services lost with a suspended or removed member")
         } else if self.network.is_cut(member.id, id) || self.network.is_cut(id, member.id) {
             Some("services lost in a partition")
-        } else if self.is_faulty(at) && leader.split().is_some() {
-            // Its false reports look like another history, so the leader has stopped talking to it.
+        } else if self.is_faulty(at) && (leader.split().is_some() || shuns_leader) {
+            // Its false reports look like another history, so the leader has stopped talking to it. The liar
+            // learns of that conflict from a survey, and needs another one to learn of its end.
             Some(WITH_LIAR)
         } else {
             None
