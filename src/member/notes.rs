@@ -3,7 +3,8 @@
 //!
 //! A member whose state differs from the other members does not start, unless the operator decides
 //! that its state is the correct one (`-accept-state-at`). A member that lacks log entries that it
-//! acknowledged starts, but does not vote. A member to which others have objected starts suspended.
+//! acknowledged starts, but does not vote. A member to which others have objected, or that was removed,
+//! starts suspended.
 
 use crate::fleet::KeyOwner;
 use crate::replica::Recoveries;
@@ -20,7 +21,8 @@ const DIVERGED: &str = "diverged";
 /// Name of the note that exists while log entries are missing.
 const ENTRIES_MISSING: &str = "forgot";
 
-/// Name of the note with a log index and the ids of the members that object, separated by spaces.
+/// Name of the note with a log index and the ids of the members that object, separated by spaces. The
+/// member's own id means that they have confirmed its removal.
 const OBJECTIONS: &str = "objections";
 
 /// Name of the note that exists if the member has founded its cluster with a discovery token, or with a list

@@ -8,7 +8,7 @@ import threading
 
 from checking import check, eventually, expect, expect_equal
 from cluster import can_write, free_port, request, scheme
-from membership import etcdctl, id_of
+from membership import etcdctl, expect_ends_as_removed, id_of, remove
 
 # In seconds. A follower may learn of a conflict only with its next routine survey, after 30 seconds.
 WAIT = 60
@@ -197,6 +197,20 @@ def removal_after_a_death(ctx):
     answer = ctx.http("DELETE", url)
     expect("not enough started members" in answer.text, f"the removal: {answer.status} {answer.text}")
     ctx.put(live, "/after", "v")
+
+
+@check("accident-removed-member-returns")
+def removed_member_returns(ctx):
+    """A removed member starts again while nobody can tell it of its removal."""
+    removed, *others = members = ctx.static_cluster()
+    write_to_all(ctx, members)
+    remove(ctx, others[0], removed)
+    expect_ends_as_removed(removed)
+    for member in others:
+        member.kill()
+    expect_suspended(ctx, removed.start())
+    ctx.wait_healthy([member.start() for member in others])
+    expect_ends_as_removed(removed)
 
 
 @check("accident-unnoticed-restore")

@@ -58,7 +58,7 @@ pub(crate) fn on_change(
         Participation::Full => {
             tracing::warn!(answers, "this member takes part in its cluster again");
         }
-        Participation::Suspended(problem) => log_suspension(problem, change, &answers, applied),
+        Participation::Suspended(problem) => log_suspension(problem, change, &answers, applied, context),
         Participation::Ended(Problem::Removed) => leave(&answers, context),
         Participation::Ended(Problem::Replaced) => {
             let id = context.status.load().id;
@@ -79,8 +79,19 @@ pub(crate) fn on_change(
 }
 
 /// Says why this member is suspended, and what its operator can do.
-fn log_suspension(problem: Problem, change: &ParticipationChange, answers: &str, applied: LogPosition) {
+fn log_suspension(
+    problem: Problem,
+    change: &ParticipationChange,
+    answers: &str,
+    applied: LogPosition,
+    context: &DriverContext,
+) {
     match problem {
+        _ if change.objectors.contains(&context.status.load().id) => tracing::error!(
+            answers,
+            "this member was removed from its cluster before this start. It does not vote or serve clients, and \
+             stops when the others confirm the removal again (deploy/repair.md)"
+        ),
         _ if !change.objectors.is_empty() => tracing::error!(
             objectors = change.objectors.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
             "this member is suspended, because members with older data report that {}. It does not vote or \

@@ -12,6 +12,7 @@
 //! | one confirms a removal that is committed in this member's own log | stops permanently |
 //! | some confirm a problem, and none contradicts | is suspended: it keeps its data, does not vote or serve, and asks again |
 //! | one objects, and no member that shares a history with both refutes it (`objections`) | is suspended, or stops if its log is empty |
+//! | before a restart, a removal was confirmed, and one of those members has not taken it back | is suspended |
 //! | half of the voters have another history (`split`) | is suspended |
 //! | one proves a recovery, and no old member expects a leader (`recovery`) | stops permanently |
 //! | anything else | takes part |
@@ -43,7 +44,7 @@
 mod conflicts;
 mod history;
 mod introductions;
-mod objections;
+pub(crate) mod objections;
 pub(crate) mod recovery;
 pub(crate) mod recovery_proofs;
 pub(crate) mod recovery_watch;

@@ -14,15 +14,23 @@
 //!
 //! A member is suspended while there is an objection. The objection stays if S stops or A restarts,
 //! which both happen during the recovery. It ends when S no longer reports it.
+//!
+//! A member whose removal is confirmed adds itself to the objectors. No report refutes them then, because a
+//! restored member may have forgotten the removal. It stays suspended until all of them take it back.
 
 use crate::proto::peer::Report;
 use crate::proto::state::Membership;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
-use crate::replica::participation::verdict::{SplitSign, claim, incarnation_in};
+use crate::replica::participation::verdict::{Problem, SplitSign, claim, incarnation_in};
 use crate::replica::state::records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// The problem for which these objectors suspend a member.
+pub(crate) fn objection(node: &RaftNode, objectors: &BTreeSet<u64>) -> Problem {
+    if objectors.contains(&node.id()) { Problem::Removed } else { Problem::Replaced }
+}
 
 impl Participant {
     /// Returns the members that object after these reports.
@@ -37,6 +45,10 @@ impl Participant {
             } else {
                 objectors.remove(&from);
             }
+        }
+
+        if objectors.contains(&own) {
+            return if objectors.len() > 1 { objectors } else { BTreeSet::new() };
         }
 
         let own_view = records::membership(node.state());

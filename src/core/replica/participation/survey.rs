@@ -4,12 +4,13 @@ use crate::proto::peer::{Position, Recoveries, Report, StateDigest};
 use crate::replica::effects::Effects;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
+use crate::replica::participation::objections::objection;
 use crate::replica::participation::split::entry_hash;
 use crate::replica::participation::verdict::{
     Participation, ParticipationChange, Problem, SplitSign, decide_participation, opinion,
 };
 use crate::replica::state::records;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 impl Participant {
@@ -78,8 +79,12 @@ impl Participant {
 
         let answers = self.opinions(node, &listed);
         let problems: Vec<_> = answers.iter().map(|(_, problem)| *problem).collect();
-        let objectors = self.objectors_after(node, &listed);
-        let verdict = self.verdict(node, &problems, !objectors.is_empty(), is_own_removal_committed);
+        let mut objectors = self.objectors_after(node, &listed);
+        let verdict = self.verdict(node, &problems, &objectors, is_own_removal_committed);
+        if verdict == Participation::Ended(Problem::Removed) {
+            let confirming = answers.iter().filter(|(_, problem)| *problem == Some(Problem::Removed));
+            objectors.extend(confirming.map(|(id, _)| *id).chain([node.id()]));
+        }
         self.is_reported_removed = verdict != Participation::Full
             && (self.is_reported_removed || is_reported_removed(node.id(), &listed));
 
@@ -117,10 +122,11 @@ impl Participant {
         &self,
         node: &RaftNode,
         problems: &[Option<Problem>],
-        has_objection: bool,
+        objectors: &BTreeSet<u64>,
         is_own_removal_committed: bool,
     ) -> Participation {
         use Participation::{Ended, Full, Suspended};
+        let has_objection = !objectors.is_empty();
         let is_reported = |problem| problems.contains(&Some(problem));
         if is_own_removal_committed && is_reported(Problem::Removed) {
             return Ended(Problem::Removed);
@@ -134,7 +140,7 @@ impl Participant {
             Full | Suspended(_) if has_objection && is_reported(Problem::Removed) => {
                 Suspended(Problem::Removed)
             }
-            Full | Suspended(Problem::Conflict) if has_objection => Suspended(Problem::Replaced),
+            Full | Suspended(Problem::Conflict) if has_objection => Suspended(objection(node, objectors)),
             Full | Suspended(Problem::Conflict) if self.is_outvoted(node) => Suspended(Problem::Conflict),
             Suspended(Problem::Conflict) => Full,
             decided => decided,

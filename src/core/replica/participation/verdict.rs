@@ -67,7 +67,7 @@ pub struct ParticipationChange {
     pub now: Participation,
     /// The answers by member id; `None` if the member sees no problem.
     pub answers: Vec<(u64, Option<Problem>)>,
-    /// The members whose objection stands. Save them for a restart, see
+    /// The members whose objection stands, and this one if its removal was confirmed. Save them for a restart, see
     /// [`Replica::suspend_for`](crate::replica::Replica::suspend_for).
     pub objectors: BTreeSet<u64>,
 }

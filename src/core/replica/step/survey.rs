@@ -1,6 +1,7 @@
 //! Applies the verdict of `participation`, which can suspend or stop this member.
 
 use crate::proto::peer::{Recoveries, Report};
+use crate::replica::participation::objections::objection;
 use crate::replica::participation::recovery::{Survey, by_member};
 use crate::replica::participation::recovery_proofs::later_recovery;
 use crate::replica::participation::recovery_watch::Successor;
@@ -58,9 +59,13 @@ impl Replica {
     /// last [`ParticipationChange`], before the first flush.
     pub fn suspend_for(&mut self, now: Duration, objectors: BTreeSet<u64>) {
         if !objectors.is_empty() {
-            let answers = objectors.iter().map(|id| (*id, Some(Problem::Replaced))).collect();
-            let suspended = Participation::Suspended(Problem::Replaced);
-            self.obey(now, ParticipationChange { now: suspended, answers, objectors });
+            let problem = objection(&self.node, &objectors);
+            let others = objectors.iter().filter(|id| **id != self.node.id());
+            let answers = others.map(|id| (*id, Some(problem))).collect();
+            self.obey(
+                now,
+                ParticipationChange { now: Participation::Suspended(problem), answers, objectors },
+            );
         }
     }
 

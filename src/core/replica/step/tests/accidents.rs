@@ -203,6 +203,34 @@ fn a_suspended_member_with_strong_evidence_of_its_removal_confirms_nobody() {
     }
 }
 
+/// Member 2 was restored to a time before the removal of member 3. Together they would be a quorum.
+#[test]
+fn a_confirmed_removal_outlasts_a_restart_until_all_take_it_back() {
+    let mut net = cluster_with_data();
+    let outdated = [1, 2].map(|id| (id, net.members[&id].report()));
+    net.cut.insert(3);
+    net.run(60);
+    net.change(net.leader(), MemberChange::Remove { id: 3 }).unwrap();
+    let confirming = [1, 2].map(|id| (id, net.members[&id].report()));
+
+    let mut saved = BTreeSet::new();
+    for (reports, expected) in [
+        (&confirming[..], Ended(Problem::Removed)),
+        (&[], Suspended(Problem::Removed)),
+        (&confirming[..], Ended(Problem::Removed)),
+        (&outdated[1..], Suspended(Problem::Removed)),
+        (&outdated[..1], Full),
+    ] {
+        net.restart_unchanged(3);
+        let member = net.members.get_mut(&3).unwrap();
+        member.suspend_for(net.now, saved.clone());
+        member.step(net.now, Input::Reports { reports: reports.to_vec(), complete: true });
+        assert_eq!(member.participation(), expected, "{saved:?}");
+        saved = member.flush(net.now).unwrap().participation.unwrap().objectors;
+    }
+    assert_eq!(saved, BTreeSet::new());
+}
+
 /// Members 1 and 2 claim to be alone, as after `-force-new-cluster`.
 #[test]
 fn two_forced_clusters_do_not_suspend_the_majority() {
