@@ -57,8 +57,9 @@ impl AddressWatch {
             if let Some(listed) = with_own_entry(config) {
                 return listed;
             }
-            // The only member reaches its cluster with any address, so its last start proves nothing.
-            if choice.has_worked() && member.is_some_and(|member| member.summary().members.len() == 1) {
+            // The only member reaches its cluster with any address, so its last start proves nothing. But the
+            // survivor of a recovery must stay where the lost members look for it.
+            if choice.has_worked() && member.is_some_and(|member| member.summary().was_always_alone) {
                 *choice = AddressChoice::new(self.machine.now(), current, false);
             }
             let forwards = self.machine.lock().route().is_some_and(|route| route.path.is_usable());

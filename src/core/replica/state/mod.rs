@@ -372,6 +372,11 @@ impl State {
         self.members.values().map(|info| info.command_version).min().unwrap_or(0).max(1)
     }
 
+    /// Whether this cluster has a single member, and has removed none, not even by a recovery.
+    pub fn was_always_alone(&self) -> bool {
+        self.members.len() == 1 && self.removed.is_empty()
+    }
+
     /// Whether no client has ever stored a key, a lease, a user or a limit.
     pub fn is_unused(&self) -> bool {
         let has_keys = self.store.index() > 0 || self.store.revision() > 1 || self.store.flat_count() > 0;

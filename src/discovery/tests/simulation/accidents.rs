@@ -146,7 +146,7 @@ impl World {
         };
         let (now, host, is_online) = (Duration::from_millis(self.now), &self.hosts[at], self.is_online(at));
         if choice.has_worked()
-            && host.member.as_ref().is_some_and(|member| member.replica.state().members.len() == 1)
+            && host.member.as_ref().is_some_and(|member| member.replica.state().was_always_alone())
         {
             choice = AddressChoice::new(now, host.advertised, false);
         }

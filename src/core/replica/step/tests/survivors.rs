@@ -500,3 +500,11 @@ fn an_abandoned_member_without_entries_trusts_only_the_listed_address_of_the_rec
         assert_eq!(member.participation() == SUPERSEDED, gives_way);
     }
 }
+
+#[test]
+fn a_survivor_was_not_always_alone() {
+    let lone = super::net::founding_state(1..=1);
+    assert!(lone.was_always_alone());
+    assert!(!state_at(10).was_always_alone());
+    assert!(!survivor(1, true).state().was_always_alone());
+}
