@@ -138,6 +138,19 @@ test("the user can change or remove the TTL, and an untouched key is not written
   }
 });
 
+test("the value has the focus as soon as it appears, so it cannot take it from another field later", async () => {
+  await set("/focus", "old");
+  await page.evaluate(() => {
+    window.firstFocus = new Promise((resolve) => new MutationObserver((_, observer) => {
+      if (!document.querySelector("dialog textarea")) return;
+      observer.disconnect();
+      resolve(document.activeElement.name);
+    }).observe(document.body, { childList: true, subtree: true }));
+  });
+  await openDialog("/focus");
+  assert.equal(await page.evaluate(() => window.firstFocus), "value");
+});
+
 test("a key stays on its lease", async () => {
   const ID = await grant();
   await set("/leased/_hidden", "old");

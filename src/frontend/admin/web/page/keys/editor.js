@@ -2,7 +2,7 @@
 
 import { cleanKey } from "../lib/client.js";
 import { printable } from "../lib/format.js";
-import { html, useEffect, useMemo, useRef, useState } from "../lib/ui.js";
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../lib/ui.js";
 import { withLineEnds } from "./line_ends.js";
 import { Conflict, Editor } from "./save.js";
 import { kindOf } from "./value.js";
@@ -53,7 +53,8 @@ function checkEditable(stored) {
 
 function Fields({ node, lease }) {
   const text = useRef();
-  useEffect(() => {
+  // `useEffect` would run after the next paint, when the user may be typing in another field.
+  useLayoutEffect(() => {
     if (node) text.current.focus();
   }, []);
   const expires = node?.ttl !== undefined;

@@ -1,7 +1,7 @@
 // Keys as v3 sees them: a list in byte order, and the selected key.
 
 import { bytes, count } from "../lib/format.js";
-import { html, useEffect, useRef, useState } from "../lib/ui.js";
+import { html, useLayoutEffect, useRef, useState } from "../lib/ui.js";
 import { Value, kindOf } from "../keys/value.js";
 import { percentEncode, toArray, unescapeBytes } from "./bytes.js";
 import { positionOf } from "./pages.js";
@@ -59,7 +59,7 @@ function Detail({ client, path, listed, onClose }) {
   // If the key was deleted, the response contains the next one.
   const item = pages.items?.find(({ key, keySize }) => keySize === listed.keySize && atob(key).startsWith(atob(listed.key)));
   const article = useRef();
-  useEffect(() => article.current.focus(), []);
+  useLayoutEffect(() => article.current.focus(), []);
   return html`<article class="detail" aria-labelledby="detail-title" tabindex="-1" ref=${article}>
     <header>
       <h2 id="detail-title" class="bytes" tabindex="0">${keyText(item ?? listed)}</h2>
