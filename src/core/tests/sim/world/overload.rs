@@ -191,7 +191,10 @@ impl World {
         };
         // The members must first get the keep-alives that have waited for them.
         self.serve(fleet, 2_000);
-        while (0..self.members.len()).any(|at| is_behind(self, at)) || self.has_lease(DEAD_LEASE) {
+        while (0..self.members.len()).any(|at| is_behind(self, at))
+            || fleet.has_pauses(self.now)
+            || self.has_lease(DEAD_LEASE)
+        {
             if self.now >= begun + RECOVERY_MS {
                 assert!(!self.has_lease(DEAD_LEASE), "the lease of a dead service has not expired");
                 fleet.longest_gap_ms = 0;
@@ -334,6 +337,11 @@ impl Fleet {
             has_next,
             pauses_until,
         });
+    }
+
+    /// Whether streams hold keep-alives back after slow renewals. Those will arrive in a wave.
+    fn has_pauses(&self, now: u64) -> bool {
+        self.services.iter().any(|service| now < service.pauses_until)
     }
 
     /// Whether each lease was granted and renewed.
