@@ -53,8 +53,8 @@ const TOKEN_SIZE: &str = "token-size";
 /// missing while they equal those in the identity.
 const PEER_URLS: &str = "peer-urls";
 
-/// Name of the note that exists while the cluster may list peer URLs that this member has proposed, and that are not in
-/// [`PEER_URLS`] yet.
+/// Name of the note that exists while the cluster may list other peer URLs than [`PEER_URLS`], because this member
+/// has not finished a move.
 const MOVING: &str = "moving";
 
 /// Name of the note with the encoded [`Recoveries`].
@@ -168,7 +168,7 @@ pub(crate) fn last_peer_urls(data_dir: &Path) -> Option<Vec<String>> {
 }
 
 pub(crate) fn save_last_peer_urls(dir: &DataDir, urls: &[String]) {
-    if let Err(error) = save_json(dir, PEER_URLS, &urls).and_then(|()| dir.remove_note(MOVING)) {
+    if let Err(error) = save_json(dir, PEER_URLS, &urls) {
         tracing::warn!(%error, "could not save the peer URLs of this start");
     }
 }
@@ -180,6 +180,12 @@ pub(crate) fn is_moving(dir: &DataDir) -> bool {
 pub(crate) fn save_moving(dir: &DataDir) {
     if let Err(error) = dir.save_note(MOVING, b"") {
         tracing::warn!(%error, "could not record that this member changes its peer URLs");
+    }
+}
+
+pub(crate) fn forget_moving(dir: &DataDir) {
+    if let Err(error) = dir.remove_note(MOVING) {
+        tracing::warn!(%error, "could not record that this member has changed its peer URLs");
     }
 }
 

@@ -123,7 +123,9 @@ impl Server {
         let agent = Agent::new(machine, &launch.config, &launch.tls);
         let (data_dir, member) =
             launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
-        if !launch.is_recovery {
+        if launch.is_recovery {
+            own_address::note_recovery(&launch.config, &data_dir, &member.identity.peer_urls);
+        } else {
             Box::pin(own_address::check_no_original(&launch.config, &launch.tls, &member)).await?;
         }
         if !matches!(checked, Checked::Unanswered(_)) {

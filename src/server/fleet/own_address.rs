@@ -67,7 +67,18 @@ impl OwnAddress {
     fn finish(self) {
         if let Some(dir) = self.dir.upgrade().filter(|_| self.lacks_note) {
             notes::save_last_peer_urls(&dir, &self.present);
+            notes::forget_moving(&dir);
         }
+    }
+}
+
+/// Records the address of a recovered member before it serves. It may be a copy whose original still runs, and
+/// [`check_no_original`] must not ask at that address if the next start comes before the move is finished.
+pub(crate) fn note_recovery(config: &Config, dir: &Arc<DataDir>, first_urls: &[String]) {
+    let address = OwnAddress::new(config, dir, first_urls);
+    if address.has_changed {
+        address.begin_move();
+        notes::save_last_peer_urls(dir, &address.present);
     }
 }
 
@@ -103,7 +114,7 @@ pub(super) fn has_one_voter(summary: &Summary) -> bool {
 
 #[cfg(test)]
 #[test]
-fn a_start_at_the_old_address_corrects_an_interrupted_move() {
+fn the_next_start_finishes_or_corrects_an_interrupted_move() {
     let path = tempfile::tempdir().unwrap();
     let dir = Arc::new(DataDir::open_with_wal(path.path(), None).unwrap());
     let config = |host| Config {
@@ -117,4 +128,9 @@ fn a_start_at_the_old_address_corrects_an_interrupted_move() {
     assert!(start("old").has_changed && start("new").has_changed);
     start("old").finish();
     assert!(!start("old").has_changed);
+
+    // A recovery at another address ends before it has updated the listed one.
+    note_recovery(&config("new"), &dir, &config("old").own_peer_urls());
+    assert_eq!(notes::last_peer_urls(path.path()), Some(config("new").own_peer_urls()));
+    assert!(start("new").has_changed);
 }
