@@ -2,7 +2,7 @@
 # Runs the functions `step_NAME` of tests/run and .ci/run, and prints their durations. They set `target`.
 
 # The commit of the last release.
-export PREVIOUS=65faff42
+export PREVIOUS=7a94df58
 
 declare -A started
 # A script that a step calls adds its own steps to the same table, below the name of that step.

@@ -7,7 +7,7 @@
 name: quorate
 
 x-member: &member
-  image: quorate:0.10.0
+  image: quorate:0.11.0
   pull_policy: never
   restart: unless-stopped
   mem_limit: 512m

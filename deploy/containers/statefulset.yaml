@@ -64,7 +64,7 @@ spec:
                   matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.10.0
+          image: quorate:0.11.0
           env:
             - name: ETCD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
