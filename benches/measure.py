@@ -122,7 +122,7 @@ MEASUREMENTS = {
         ETCD_V3,
     ),
     "secret": Measurement("fleet.md", tables.secret, SECRET),
-    "idle-fleet": Measurement("fleet.md", tables.idle_fleet, f'{PYTHON} tests/e2e/idle_fleet.py --quorate "$quorate" --members 4 16'),
+    "idle-fleet": Measurement("fleet.md", tables.idle_fleet, f'{PYTHON} tests/e2e/long/idle_fleet.py --quorate "$quorate" --members 4 16'),
 }
 
 

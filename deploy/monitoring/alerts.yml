@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. The job that scrapes the members must be named "quorate".
-# observe.md describes how to use them. tests/e2e/checks_alerts.py creates the fault of each alert.
+# observe.md describes how to use them. tests/e2e/members/alerts.py creates the fault of each alert.
 groups:
   - name: quorate
     rules:

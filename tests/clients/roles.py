@@ -4,7 +4,7 @@
 
 The process prints one JSON object per line: the result of a request, or {"violation": "..."} if the server has
 violated a guarantee. The programs in other languages (`node/roles.js`, `rust/src/main.rs`) have the same
-interface. `tests/e2e/checks_real_clients.py` runs all of them and checks their output. The roles:
+interface. `tests/e2e/api/v2_clients_in_failover.py` runs all of them and checks their output. The roles:
 
 - `basics`: calls each function of the library once. Ends by itself.
 - `write`: writes keys and appends to a queue, and reads the acknowledged values.

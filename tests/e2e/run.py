@@ -10,9 +10,7 @@ program in tests/clients/rust. `tests/run` installs all of them. A check fails i
 
 import argparse
 import functools
-import importlib
 import os
-import pathlib
 import shutil
 import signal
 import sys
@@ -20,11 +18,12 @@ import tempfile
 import time
 import traceback
 
-from checking import ALL_MODES, CHECKS, FAILED_ATTEMPTS, CheckFailed
-from cluster import Context, use_ports, use_tls, use_users
-from jobs import Job, run_all
-from recommended import FleetContext
-from tls import Certificates
+from support.checking import ALL_MODES, CHECKS, FAILED_ATTEMPTS, CheckFailed
+from support.cluster import Context, use_ports, use_tls, use_users
+from support.jobs import Job, run_all
+from support.layout import E2E, has_checks, load_checks
+from support.recommended import FleetContext
+from support.tls import Certificates
 
 
 def parse_arguments():
@@ -90,9 +89,9 @@ def run_one(name, check, context, programs, arguments):
     except Exception as error:  # the other checks must run after any error
         signal.alarm(0)
         print(f"FAILED {name} ({time.monotonic() - started:.1f} s): {error}")
-        where = [frame for frame in traceback.extract_tb(error.__traceback__) if "checks_" in frame.filename]
+        where = [frame for frame in traceback.extract_tb(error.__traceback__) if has_checks(frame.filename)]
         for frame in where[-3:]:
-            print(f"    {os.path.basename(frame.filename)}:{frame.lineno}: {frame.line}")
+            print(f"    {os.path.relpath(frame.filename, E2E)}:{frame.lineno}: {frame.line}")
         if not isinstance(error, CheckFailed):
             traceback.print_exc(file=sys.stdout)
         print("    " + ctx.evidence().replace("\n", "\n    "), flush=True)
@@ -130,9 +129,7 @@ def rounds_of(check, arguments):
 
 def select(arguments):
     """The checks that the options ask for."""
-    # The import of a module registers its checks.
-    for path in sorted(pathlib.Path(__file__).parent.glob("checks_*.py")):
-        importlib.import_module(path.stem)
+    load_checks()
     checks = [check for check in CHECKS if arguments.target in check.targets and rounds_of(check, arguments)]
     for only in arguments.only or ():
         if not any(check.name.startswith(only) for check in checks):

@@ -2,10 +2,10 @@
 
 import re
 
-from checking import expect, expect_equal
-from manual import blocks
 from nspawn import Host, output, typed, wait_for
 from recipes import announce, expect_no_deletion, follow, revision
+from support.checking import expect, expect_equal
+from support.manual import blocks
 
 RUNNING = "systemctl list-units --plain --no-legend --state=active,activating 'quorate*' | cut --delimiter=' ' --fields=1"
 ENABLED = "find /etc/systemd/system -type l -name 'quorate*' -printf '%f\\n'"

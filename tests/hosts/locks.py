@@ -3,9 +3,9 @@
 import re
 import time
 
-from checking import expect, expect_equal
-from manual import blocks
 from recipes import announce, expect_no_deletion, revision
+from support.checking import expect, expect_equal
+from support.manual import blocks
 
 PERIODS = 20
 # In seconds. An election can restart the time of `--at-least`, so a period is more than twice as long.

@@ -17,8 +17,8 @@ import lifecycle
 import locks
 import recipes
 import recovery
-from checking import eventually
 from nspawn import DEPLOY, Site, output
+from support.checking import eventually
 
 SCENARIOS = {function.__name__: function for function in (*lifecycle.SCENARIOS, *locks.SCENARIOS, *recipes.SCENARIOS, *recovery.SCENARIOS)}
 # The first step, which is run like a scenario.

@@ -7,8 +7,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from checking import CheckFailed, eventually, expect, expect_equal
-from manual import blocks
+from support.checking import CheckFailed, eventually, expect, expect_equal
+from support.manual import blocks
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 # In seconds, for anything that must happen.

@@ -3,9 +3,9 @@
 import json
 import re
 
-from checking import expect
-from manual import blocks
 from nspawn import wait_for
+from support.checking import expect
+from support.manual import blocks
 
 DIG = "dig @127.0.0.1 -p 8053 +short +time=1 +tries=1"
 TLS = "set -a; . /etc/quorate/tls/tls.env"

@@ -2,9 +2,9 @@
 
 import re
 
-from checking import expect, expect_equal
-from manual import blocks, confirmed
 from nspawn import typed, wait_for
+from support.checking import expect, expect_equal
+from support.manual import blocks, confirmed
 
 OLD_DATA = "find /var/lib/quorate -maxdepth 1 -name 'before-recovery-*' -printf '%f\\n'"
 

@@ -4,8 +4,8 @@ import os
 import shutil
 from pathlib import Path
 
-from checking import expect, expect_equal
 from node import attempt, run, say, start, wait
+from support.checking import expect, expect_equal
 
 FILE = Path(__file__).resolve().parents[2] / "deploy/containers/compose.yaml"
 SOCKET = Path("/run/podman.sock")

@@ -5,10 +5,10 @@ import secrets
 import threading
 from urllib.request import Request
 
-from checking import expect, expect_equal
 from images import PACKAGE
 from node import ctr, fetch, get, is_ready, run, say, wait
 from stateful import install, restart_in_turn, volume_of
+from support.checking import expect, expect_equal
 
 MANIFEST = PACKAGE.parents[1] / "src/embed/examples/service.yaml"
 

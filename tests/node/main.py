@@ -13,9 +13,9 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
 import images
 import sandbox
-from checking import expect
 from node import Node
 from scenarios import SCENARIOS
+from support.checking import expect
 
 
 def parse_arguments():

@@ -9,9 +9,9 @@ import time
 import urllib.request
 from pathlib import Path
 
-from checking import eventually, expect
 from images import REPOSITORY
 from sandbox import ADDRESS, NAME
+from support.checking import eventually, expect
 
 # The limit for each step, in seconds. It is meant for a busy machine.
 TIMEOUT = 600

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from checking import eventually, expect
+from support.checking import eventually, expect
 
 CGROUPS = Path("/sys/fs/cgroup")
 NAMESPACES = ("mnt", "net", "pid", "uts", "ipc", "cgroup")

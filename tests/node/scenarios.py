@@ -4,13 +4,13 @@ import json
 import re
 from pathlib import Path
 
-from checking import expect, expect_equal
 from compose import compose
 from embedded import embedded
 from images import REPOSITORY, etcd_tag
 from node import MANIFESTS, PKI, TIMEOUT, attempt, ctr, fetch, get, is_ready, processes, replace_in_manifest, run, say, start, wait
 from sandbox import NAME
 from stateful import statefulset
+from support.checking import expect, expect_equal
 from workload import config_maps, create_config_map, deploy, expect_objects, lasting_objects, serving, steady_writes
 
 OUR_REPOSITORY = "localhost/quorate"

@@ -8,10 +8,10 @@ import shutil
 import signal
 from pathlib import Path
 
-from checking import expect, expect_equal
 from images import PACKAGE, REPOSITORY, etcd_tag
 from node import TIMEOUT, attempt, ctr, get, processes, run, say, start, wait
 from sandbox import ADDRESS, NAME
+from support.checking import expect, expect_equal
 
 PODS = [f"quorate-{number}" for number in range(3)]
 FIVE_PODS = [f"quorate-{number}" for number in range(5)]

@@ -4,9 +4,9 @@ import contextlib
 import json
 import threading
 
-from checking import expect, expect_equal
 from images import BUSYBOX
 from node import attempt, fetch, get, is_ready, run, wait
+from support.checking import expect, expect_equal
 
 
 def create_config_map(name):

@@ -4,13 +4,13 @@ import contextlib
 import signal
 import time
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from cluster import request
-from disks import faulty_cluster
-from gateway import b64
-from operating import metric
-from programs import start
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import request
+from support.disks import faulty_cluster
+from support.gateway import b64
+from support.operating import metric
+from support.programs import start
 
 LOCK, CAMPAIGN, PUT = "v3lockpb.Lock/Lock", "v3electionpb.Election/Campaign", "etcdserverpb.KV/Put"
 # How long an impatient client waits, in seconds.

@@ -7,14 +7,14 @@ import pathlib
 import re
 import time
 
-import gateway
 import grpc
-from checking import CheckFailed, check, eventually, expect, expect_equal
-from edition import READY, call_as, enable_users, succeed, wait_for_line
 from etcd3 import etcdrpc
-from gateway import b64
-from programs import v3_directory
-from websocket import CLOSE, CONTINUATION, PING, PONG, TEXT, WebSocket
+from support import gateway
+from support.checking import CheckFailed, check, eventually, expect, expect_equal
+from support.edition import READY, call_as, enable_users, succeed, wait_for_line
+from support.gateway import b64
+from support.programs import v3_directory
+from support.websocket import CLOSE, CONTINUATION, PING, PONG, TEXT, WebSocket
 
 
 def single(ctx, *flags, **options):

@@ -8,39 +8,15 @@ import json
 import pathlib
 import re
 import select
-import sys
 import threading
 import time
 
 import grpc
-from checking import PROCESSOR, check, eventually, expect, expect_equal
-from cluster import request
-from frames import END_STREAM, Frames, message
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
-import greedy_clients as greedy  # noqa: E402
-from greedy_clients import TIMEOUT, pb  # noqa: E402
-from large_keys import Keys  # noqa: E402
-from members import memory_limit  # noqa: E402
-from million import fill_v2  # noqa: E402
-
-MEMORY = 512 << 20
-
-
-def limited(ctx, name, memory=MEMORY):
-    """Returns the prefix of a member that the kernel kills beyond `memory`. Without control groups, the member only sees such a limit."""
-    group = contextlib.ExitStack()
-    ctx.cleanups.append(group.close)
-    if prefix := group.enter_context(memory_limit(f"{ctx.dir.name}-{name}", memory)):
-        return prefix
-    ctx.note("the memory limit was not enforced")
-    script = f'mount -t tmpfs limit /sys/fs/cgroup && echo {memory} > /sys/fs/cgroup/memory.max && exec "$@"'
-    return ["unshare", "--mount", "sh", "-c", script, "sh"]
-
-
-def small_member(ctx):
-    (member,) = ctx.static_cluster(1, prefix=limited(ctx, "single"))
-    return member
+from support.benches import TIMEOUT, Keys, fill_v2, greedy, pb
+from support.checking import PROCESSOR, check, eventually, expect, expect_equal
+from support.cluster import request
+from support.frames import END_STREAM, Frames, message
+from support.memory import MEMORY, limited, small_member
 
 
 def expect_within_memory(ctx, member):

@@ -8,8 +8,8 @@ import re
 import statistics
 import time
 
-from checking import BOTH, PROCESSOR, QUIET, CheckFailed, allow_open_files, check, expect, expect_equal
-from watching import Waiter, Stream
+from support.checking import BOTH, PROCESSOR, QUIET, CheckFailed, allow_open_files, check, expect, expect_equal
+from support.watching import Stream, Waiter
 
 
 @check("keys-on-every-member", targets=BOTH)

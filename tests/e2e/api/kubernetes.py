@@ -5,11 +5,11 @@ import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-import kubeadm
-from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from control_plane import CONFIG_MAPS, ControlPlane
-from operating import Client, endpoints, quorate
-from programs import etcdctl, etcdctl_command, v3_directory
+from support import kubeadm
+from support.checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.control_plane import CONFIG_MAPS, ControlPlane
+from support.operating import Client, endpoints, quorate
+from support.programs import etcdctl, etcdctl_command, v3_directory
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 COMPACTIONS = "--etcd-compaction-interval=10s"

@@ -13,10 +13,10 @@ import threading
 import time
 
 import psycopg2
-from checking import check, eventually, expect, expect_equal
-from cluster import free_port, request
-from operating import Client, endpoints, quorate
-from programs import start
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import free_port, request
+from support.operating import Client, endpoints, quorate
+from support.programs import start
 
 CLONE_NEWNET = 0x40000000
 VIRTUAL_ADDRESS = "192.0.2.10"

@@ -9,12 +9,13 @@ import time
 
 import etcd
 import grpc
-import programs
-from checking import FLEET, check, eventually, expect, expect_equal
-from checks_shares import TIMEOUT, greedy, pb, small_member
-from cluster import ROOT, credentials, request
-from fleet import wait_for
-from operating import Archiver, Client, endpoints, prefix_range, quorate, start_restored
+from support import programs
+from support.benches import TIMEOUT, greedy, pb
+from support.checking import FLEET, check, eventually, expect, expect_equal
+from support.cluster import ROOT, credentials, request
+from support.fleet import wait_for
+from support.memory import small_member
+from support.operating import Archiver, Client, endpoints, prefix_range, quorate, start_restored
 
 
 def cut_off(ctx, member):

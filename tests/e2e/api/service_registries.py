@@ -2,11 +2,11 @@
 
 import json
 
-import gateway
-from checking import LIBRARIES, check, expect, expect_equal
-from fleet import wait_for
-from operating import Client, endpoints, metric
-from programs import start, v3_directory
+from support import gateway
+from support.checking import LIBRARIES, check, expect, expect_equal
+from support.fleet import wait_for
+from support.operating import Client, endpoints, metric
+from support.programs import start, v3_directory
 
 SERVICE = "/services/api"
 SHORT_HISTORY = ("--v3-history-bytes=20000",)

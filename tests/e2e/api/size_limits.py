@@ -2,10 +2,10 @@
 
 import json
 
-from checking import check, expect, expect_equal
-from checks_shares import small_member
-from cluster import request
-from operating import PATIENCE, Client, endpoints, quorate, shell_settings
+from support.checking import check, expect, expect_equal
+from support.cluster import request
+from support.memory import small_member
+from support.operating import PATIENCE, Client, endpoints, quorate, shell_settings
 
 
 def with_little_memory(ctx, member, command):

@@ -5,9 +5,9 @@ import statistics
 import threading
 import time
 
-from checking import BOTH, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import REQUEST_TIMEOUT, can_write, request
-from watching import Waiter, Stream
+from support.checking import BOTH, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import REQUEST_TIMEOUT, can_write, request
+from support.watching import Stream, Waiter
 
 
 class Poller(threading.Thread):

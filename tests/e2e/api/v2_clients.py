@@ -5,8 +5,8 @@ import pathlib
 import re
 import socket
 
-from checking import ALL_MODES, BOTH, CheckFailed, allow_open_files, check, eventually, expect, expect_equal
-from cluster import request
+from support.checking import ALL_MODES, BOTH, CheckFailed, allow_open_files, check, eventually, expect, expect_equal
+from support.cluster import request
 
 # Arguments, exit code, stdout and stderr, for both versions of etcdctl.
 ETCDCTL = (

@@ -9,10 +9,10 @@ import sys
 import threading
 import time
 
-from checking import ALL_MODES, BOTH, LIBRARIES, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from watching import Stream, Waiter
+from support.checking import ALL_MODES, BOTH, LIBRARIES, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.watching import Stream, Waiter
 
-CLIENTS = pathlib.Path(__file__).resolve().parent.parent / "clients"
+CLIENTS = pathlib.Path(__file__).resolve().parents[2] / "clients"
 # In seconds. Each process must make progress within this time.
 PROGRESS_TIMEOUT = 40.0
 # Twelve interpreters start at once, and share one part of the processors.

@@ -6,12 +6,12 @@ import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
-import gateway
-from checking import ALL_MODES, PROCESSOR, check, eventually, expect, expect_equal
-from cluster import free_port
-from edition import READY, call_as, enable_users, launchers, wait_for_line
-from programs import etcdctl, etcdctl_command, start, v3_directory
-from v3_clients import COUNTER, increment_with_v2, printed, run_erlang_client, start_clients
+from support import gateway
+from support.checking import ALL_MODES, PROCESSOR, check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.edition import READY, call_as, enable_users, launchers, wait_for_line
+from support.programs import etcdctl, etcdctl_command, start, v3_directory
+from support.v3_clients import COUNTER, increment_with_v2, printed, run_erlang_client, start_clients
 
 RECIPES = {"go": ["locked", "elected"], "java": ["locked"]}
 

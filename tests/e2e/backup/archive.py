@@ -3,43 +3,21 @@
 import contextlib
 import gzip
 import itertools
-import json
 import os
 import random
-import re
 import shutil
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from checking import check, eventually, expect, expect_equal
-from cluster import ROOT, free_port
-from gateway import b64
-from operating import PATIENCE, Archiver, Client, decoded, endpoints, prefix_range, put_op, quorate, start_restored, timestamp
+from support.archives import expect_no_point, restored_keys
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import ROOT, free_port
+from support.gateway import b64
+from support.operating import PATIENCE, Archiver, Client, decoded, endpoints, prefix_range, put_op, quorate, start_restored, timestamp
 
 WRITERS = 6
 DIRECTORIES = ("/a", "/a/b", "/c", "/_hidden")
-
-
-def restored_keys(ctx, archive, point, v3_used_at=0):
-    """Restores a point without starting a member. Returns its revision, and the nodes that `quorate check` prints by key."""
-    data, backup = ctx.dir / "point", ctx.dir / "point.gz"
-    restored = quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", data)
-    revision = int(re.search(r"this point has the revision (\d+)", restored)[1])
-    quorate(ctx, "backup", "--data-dir", data, "--out", backup)
-    # The report has no revision until a client has used v3.
-    reported = re.search(r"Revision: (\d+)", quorate(ctx, "check", backup))
-    if reported or revision >= v3_used_at:
-        expect_equal(reported and int(reported[1]), revision, f"the revision of the data at {point}")
-    nodes = map(json.loads, quorate(ctx, "check", "--json", backup).splitlines())
-    shutil.rmtree(data)
-    backup.unlink()
-    return revision, {node["key"]: node for node in nodes if not node.get("dir")}
-
-
-def expect_no_point(ctx, archive, point, says):
-    quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", ctx.dir / "point", code=1, says=says)
-    expect(not (ctx.dir / "point").exists(), "a failed restore leaves a data directory")
 
 
 class Load:

@@ -3,12 +3,12 @@
 import json
 import time
 
-from checking import check, eventually, expect, expect_equal
-from checks_tenants import NOISY, QUIET, limit, refusal, with_tenants
-from checks_undo import Undo, listed
-from cluster import ROOT
-from gateway import b64
-from operating import PATIENCE, Archiver, Client, endpoints, put_op, quorate, start_restored, timestamp
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import ROOT
+from support.gateway import b64
+from support.operating import PATIENCE, Archiver, Client, endpoints, put_op, quorate, start_restored, timestamp
+from support.tenants import NOISY, QUIET, limit, refusal, with_tenants
+from support.undo import Undo, listed
 
 
 def changes(ctx, *arguments):

@@ -10,12 +10,12 @@ import shutil
 import threading
 import time
 
-import programs
-from checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
-from cluster import free_port
-from disks import give_own_disk
-from manual import blocks
-from operating import PATIENCE, Archiver, Client, put_op, quorate, shell_settings, start_restored
+from support import programs
+from support.checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.disks import give_own_disk
+from support.manual import blocks
+from support.operating import PATIENCE, Archiver, Client, put_op, quorate, shell, shell_settings, start_restored
 
 
 class Counter(threading.Thread):
@@ -50,12 +50,6 @@ def counted(member):
 
 def contents(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def shell(ctx, commands, env=None):
-    done = ctx.run("bash", "-ec", f"cd {ctx.dir}\n{commands}", env=shell_settings(ctx) | (env or {}), timeout=PATIENCE)
-    expect_equal(done.returncode, 0, f"exit code of {commands!r}: {done.stderr[-1000:]}")
-    return done.stderr
 
 
 @check("copies-of-a-running-member", timeout=300, needs=[PROCESSOR])

@@ -1,11 +1,11 @@
-"""`quorate import` from a running etcd. `tests/programs/migration` and `checks_sites.py` have more situations."""
+"""`quorate import` from a running etcd. `tests/programs/migration` and `commands/two_clusters.py` have more situations."""
 
 from concurrent.futures import ThreadPoolExecutor
 
-from checking import check, eventually, expect, expect_equal
-from checks_sites import wipe
-from disks import FaultyDisk
-from operating import PATIENCE, quorate
+from support.checking import check, eventually, expect, expect_equal
+from support.disks import FaultyDisk
+from support.membership import wipe
+from support.operating import PATIENCE, quorate
 
 # An etcd remembers this many events.
 HISTORY = 1000

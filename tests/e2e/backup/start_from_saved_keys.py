@@ -5,33 +5,16 @@ import os
 import re
 import shutil
 
-from checking import check, eventually, expect, expect_equal
-from checks_revisions import pairs, succeed
-from cluster import START_TIMEOUT, free_port
-from gateway import b64
-from programs import etcdctl, v3_directory
-
-
-def run(ctx, *argv, **options):
-    done = ctx.run(*argv, **options)
-    expect_equal(done.returncode, 0, f"{argv}: {done.stderr}")
-    return done
+from support.advice import follow_advice, run
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import START_TIMEOUT, free_port
+from support.gateway import b64
+from support.programs import etcdctl, v3_directory
+from support.revisions import pairs, succeed
 
 
 def member_on(ctx, path, *flags, **options):
     return ctx.member("new", "--name", "new", *ctx.urls(), "--data-dir", path, *flags, data=False, **options)
-
-
-def follow_advice(ctx, member, choice=""):
-    """The start fails. Runs the commands in its message, and starts the member as the message says."""
-    ctx.expect_refusal(member.start(), "To serve these keys, run")
-    message = member.output()
-    expect("unrelated" not in message, f"saved keys are no unrelated files: {message}")
-    path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
-    run(ctx, "sh", "-c", re.search("run `(.*)`", message)[1].replace(" --out ", f" {choice} --out ", 1), env={"PATH": path})
-    if other := re.search(r"change (?:it|-data-dir) to (\S+)\. ", message):
-        member.argv[member.argv.index("--data-dir") + 1] = other[1]
-    return member.start()
 
 
 def expect_key(ctx, member, key, value):

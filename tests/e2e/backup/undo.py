@@ -10,43 +10,14 @@ import shutil
 import threading
 import time
 
-import programs
-from checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import ROOT, connect, free_port
-from operating import (
-    PATIENCE,
-    Archiver,
-    Client,
-    answer_on_terminal,
-    decoded,
-    endpoints,
-    put_op,
-    quorate,
-    start_restored,
-    timestamp,
-)
-from watching import Stream
+from support import programs
+from support.checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import ROOT, connect, free_port
+from support.operating import PATIENCE, Archiver, Client, decoded, endpoints, put_op, quorate, start_restored, timestamp
+from support.undo import Undo, listed
+from support.watching import Stream
 
 MANY = 20_000
-
-
-class Undo:
-    """A cluster, and the command for it."""
-
-    def __init__(self, ctx, size=1, extra=()):
-        self.ctx, self.members = ctx, ctx.static_cluster(size, extra=extra)
-        self.client = Client(self.members[0])
-
-    def __call__(self, *arguments, **expected):
-        return quorate(self.ctx, "undo", *arguments, *endpoints(self.members), **expected)
-
-    def on_terminal(self, *arguments, answer, **options):
-        return answer_on_terminal(self.ctx, ["quorate", "undo", *arguments, *endpoints(self.members)], answer, **options)
-
-
-def listed(output, word):
-    """The keys that the output lists with a word."""
-    return re.findall(rf"^  {word} +(\S+?):?(?: .*)?\r?$", output, re.MULTILINE)
 
 
 class Relay(http.server.ThreadingHTTPServer):

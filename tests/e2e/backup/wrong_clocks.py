@@ -7,11 +7,11 @@ import pathlib
 import re
 import time
 
-from checking import check, eventually, expect, expect_equal
-from checks_archive import expect_no_point, restored_keys
-from operating import PATIENCE, Archiver, Client, endpoints, quorate, shell_settings, timestamp
+from support.archives import expect_no_point, restored_keys
+from support.checking import check, eventually, expect, expect_equal
+from support.operating import PATIENCE, Archiver, Client, endpoints, quorate, shell_settings, timestamp
 
-BACKUP_UNIT = pathlib.Path(__file__).parents[2] / "deploy/systemd/quorate-backup.service"
+BACKUP_UNIT = pathlib.Path(__file__).parents[3] / "deploy/systemd/quorate-backup.service"
 
 
 class Clock:

@@ -9,10 +9,10 @@ import signal
 import subprocess
 import time
 
-import gateway
-from checking import BOTH, MOUNTS, check, eventually, expect, expect_equal
-from cluster import ROOT, credentials, free_port, is_running, request
-from programs import start as start_program
+from support import gateway
+from support.checking import BOTH, MOUNTS, check, eventually, expect, expect_equal
+from support.cluster import ROOT, credentials, free_port, is_running, request
+from support.programs import start as start_program
 
 VALUE = "10.0.0.7:80"
 

@@ -5,10 +5,10 @@ import re
 import subprocess
 import time
 
-from checking import check, eventually, expect, expect_equal
-from cluster import ROOT
-from locking import output_as_holder
-from programs import etcdctl_command, start
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import ROOT
+from support.locking import output_as_holder
+from support.programs import etcdctl_command, start
 
 
 def succeed(ctx, *argv, env=None):

@@ -3,9 +3,9 @@
 import re
 import time
 
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import free_port
-from programs import start
+from support.checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import free_port
+from support.programs import start
 
 PATIENCE = 60
 PASSWORD = "correct_horse"

@@ -10,12 +10,11 @@ import shutil
 import signal
 import subprocess
 
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import free_port, is_running
-from locking import output_as_holder
-from programs import start, v3_directory
-
-from tls import Certificates
+from support.checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import free_port, is_running
+from support.locking import output_as_holder
+from support.programs import start, v3_directory
+from support.tls import Certificates
 
 # Each line runs with both tools. `<<` is followed by stdin. `*` stands for each output format. A line that begins with `~` has
 # its own wording of the error. `{lease}` and `{member}` are the latest ones that a command has created.

@@ -7,39 +7,13 @@ import re
 import socket
 import struct
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from cluster import free_port
-from name_server import IN, A, encode
-from operating import PATIENCE, metric, put_op, quorate
-from programs import start
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.name_server import IN, A, encode
+from support.operating import PATIENCE, put_op, quorate
+from support.service_lookups import Server
 
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "deploy/services.md"
-
-
-class Server:
-    def __init__(self, ctx, member):
-        self.ctx, self.port, self.metrics = ctx, free_port(), f"127.0.0.1:{free_port()}"
-        self.argv = [ctx.programs["quorate"], "dns", "--endpoints", member.url, "--listen", f"127.0.0.1:{self.port}"]
-        self.process = start(ctx, "dns", *self.argv, "--listen-metrics", self.metrics)
-        eventually(lambda: "answering for" in self.process.output(), PATIENCE, "the server listens")
-
-    def dig(self, question):
-        question = question.replace("DOMAIN", "quorate.internal")
-        return self.ctx.run("dig", "@127.0.0.1", "-p", self.port, "+time=9", *question.split()).stdout
-
-    def head(self, question):
-        """The code, the flags, and the numbers of answers, authorities and additional records."""
-        text = self.dig(question)
-        found = re.search(r"status: (\w+).*?flags: ([\w ]*);.*?ANSWER: (\d+), AUTHORITY: (\d+), ADDITIONAL: (\d+)", text, re.DOTALL)
-        expect(found and "malformed" not in text and "extra bytes" not in text, f"dig {question}: {text}")
-        return found[1], found[2], *map(int, found.groups()[2:])
-
-    def wait_for(self, question, *lines):
-        eventually(lambda: sorted(self.dig(f"+short {question}").splitlines()) == sorted(lines), PATIENCE, f"{question} is {lines}")
-
-    def metric(self, name):
-        return metric(f"http://{self.metrics}", f"quorate_dns_{name}")
+MANUAL = pathlib.Path(__file__).resolve().parents[3] / "deploy/services.md"
 
 
 @check("dns-answers")

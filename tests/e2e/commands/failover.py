@@ -3,11 +3,11 @@
 import shutil
 import time
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from fleet import Fleet
-from operating import metric
-from programs import start
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.fleet import Fleet
+from support.operating import metric
+from support.programs import start
 
 WATCHERS = "etcd_debugging_store_watchers"
 # The commands ask for the members every 10 seconds.

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from checking import MOUNTS, check, expect, expect_equal
-from checks_takeover import etcd_cluster, go_back, start_etcd, swap, wait_for_log
-from operating import PATIENCE, Client, endpoints, quorate
+from support.checking import MOUNTS, check, expect, expect_equal
+from support.operating import PATIENCE, Client, endpoints, quorate
+from support.takeover import etcd_cluster, go_back, start_etcd, swap, wait_for_log
 
 # Runs its arguments with a /dev of their own, because a faulty command would replace these names.
 PRIVATE_DEV = """mount -t tmpfs tmpfs /dev && ln -s /proc/self/fd /dev/fd && ln -s fd/1 /dev/stdout && "$@" && test -L /dev/stdout"""

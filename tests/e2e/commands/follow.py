@@ -3,33 +3,13 @@
 import json
 import time
 
-import gateway
-from checking import MOUNTS, check, eventually, expect, expect_equal
-from checks_dns import Server
-from cluster import ROOT, is_running
-from manual import expect_printed
-from operating import PATIENCE, quorate
-from programs import start
-
-
-class Follower:
-    """Its command saves each list, and then runs `script`."""
-
-    def __init__(self, ctx, member, name, *flags, script=":", prefix="/services/web"):
-        self.lists = ctx.dir / f"{name}.lists"
-        self.lists.touch()
-        command = f'list=$(cat); printf "%s\\0" "$list" >> {self.lists}; {script}'
-        argv = [ctx.programs["quorate"], "follow", "--endpoints", member.url, prefix, *flags, "--", "sh", "-c", command]
-        self.process = start(ctx, name, *argv, env=ctx.client_settings)
-
-    def runs(self):
-        return self.lists.read_text().split("\0")[:-1]
-
-    def wait_for(self, *lines):
-        eventually(lambda: self.runs()[-1:] == ["\n".join(lines)], PATIENCE, f"{self.process.name} gets {lines}")
-
-    def wait_for_log(self, text):
-        eventually(lambda: text in self.process.output(), PATIENCE, f"{self.process.name} logs {text!r}")
+from support import gateway
+from support.checking import MOUNTS, check, eventually, expect, expect_equal
+from support.cluster import ROOT, is_running
+from support.manual import expect_printed
+from support.operating import PATIENCE, quorate
+from support.programs import start
+from support.service_lookups import Follower, Server
 
 
 def line(number):

@@ -2,11 +2,11 @@
 
 import re
 
-from checking import FLEET, check, expect, expect_equal
-from fleet import NEVER, HostFleet, answering_name, wait_for, wait_for_log, wipe
-from hosts import Hosts
-from operating import PATIENCE, Client, quorate
-from programs import start
+from support.checking import FLEET, check, expect, expect_equal
+from support.fleet import NEVER, HostFleet, answering_name, wait_for, wait_for_log, wipe
+from support.hosts import Hosts
+from support.operating import PATIENCE, Client, quorate
+from support.programs import start
 
 # In seconds.
 ROUND_TRIP = 0.15

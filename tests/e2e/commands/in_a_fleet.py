@@ -5,15 +5,15 @@ import json
 import pathlib
 import re
 
-from checking import FLEET, check, expect, expect_equal
-from cluster import ROOT, can_write, use_users
-from fleet import NEVER, secret_file, wait_for, wait_for_log, wait_for_reserve, wipe
-from operating import PATIENCE, metric
-from programs import v3_directory
-from recommended import open_tunnel
+from support.checking import FLEET, check, expect, expect_equal
+from support.cluster import ROOT, can_write, use_users
+from support.fleet import NEVER, secret_file, wait_for, wait_for_log, wait_for_reserve, wipe
+from support.operating import PATIENCE, metric
+from support.programs import v3_directory
+from support.recommended import open_tunnel
 
 AS_ROOT = {"ETCDCTL_USERNAME": ROOT, "ETCDCTL_USER": ROOT}
-LOOK = pathlib.Path(__file__).resolve().parents[1] / "web/look.js"
+LOOK = pathlib.Path(__file__).resolve().parents[2] / "web/look.js"
 COMPARE_SECRETS = "Compare the column SECRET"
 
 

@@ -15,9 +15,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from signal import SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH
 
-from checking import MOUNTS, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import is_running
-from locking import COMMANDS, LOCKS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
+from support.checking import MOUNTS, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import is_running
+from support.locking import COMMANDS, LOCKS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
 
 # Longer than the tool delays a signal, in seconds. A repeated signal arrives within this time.
 SETTLE = 0.6

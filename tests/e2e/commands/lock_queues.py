@@ -9,12 +9,12 @@ import threading
 import time
 import types
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from cluster import request
-from locking import COMMANDS, LOCKS, PATIENCE, Run, key_of, lock_line, locked
-from manual import blocks
-from pki import a_year_ago
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import request
+from support.locking import COMMANDS, LOCKS, PATIENCE, Run, key_of, lock_line, locked
+from support.manual import blocks
+from support.pki import a_year_ago
 
 SKIP = ("--wait=0", "--busy-exit-code=0")
 

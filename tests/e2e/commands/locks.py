@@ -13,39 +13,13 @@ import threading
 import time
 import types
 
-from checking import BOTH, check, eventually, expect, expect_equal
-from checks_members import join
-from cluster import is_running, request
-from membership import remove
+from support.checking import BOTH, check, eventually, expect, expect_equal
+from support.cluster import is_running, request
+from support.locking import Tool
+from support.membership import join, remove
 
 # In seconds.
 TTL = 5
-
-
-class Tool:
-    """Starts `etcdctl`, and kills it after the check."""
-
-    def __init__(self, ctx, members):
-        self.ctx = ctx
-        self.argv = [ctx.programs["etcdctl"], "--endpoints", ",".join(member.url for member in members)]
-        self.env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")} | ctx.client_settings
-
-    def start(self, *arguments):
-        process = subprocess.Popen(
-            [*self.argv, *map(str, arguments)],
-            env=self.env,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        self.ctx.cleanups.append(process.kill)
-        return process
-
-    def run(self, *arguments):
-        process = self.start(*arguments)
-        output, errors = process.communicate(timeout=20)
-        return process.returncode, output, errors
 
 
 def lines(path):

@@ -2,11 +2,10 @@
 
 import json
 
-import gateway
-import lookups
-from checking import MOUNTS, check, eventually, expect, expect_equal
-from cluster import ROOT
-from operating import PATIENCE, Client
+from support import gateway, lookups
+from support.checking import MOUNTS, check, eventually, expect, expect_equal
+from support.cluster import ROOT
+from support.operating import PATIENCE, Client
 
 SICK = '{"since":"2020-05-01T14:30:00Z","reason":"no route\\u001b[2J"}'
 
@@ -95,7 +94,7 @@ def short_history(ctx):
 
 @check("services-look-ups", timeout=500, needs=[MOUNTS])
 def look_ups(ctx):
-    """A short run of lookups.py. The outage is still longer than the TTL."""
+    """A short run of long/lookups.py. The outage is still longer than the TTL."""
     ctx.note(lookups.run(ctx, outage=lookups.TTL, is_strict=False))
 
 

@@ -7,8 +7,8 @@ import pty
 import signal
 import termios
 
-from checking import check, eventually, expect, expect_equal
-from checks_locks import Tool
+from support.checking import check, eventually, expect, expect_equal
+from support.locking import Tool
 
 
 def on_terminal(tool, *arguments, typed=b""):

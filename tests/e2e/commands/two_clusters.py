@@ -8,11 +8,12 @@ import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from checking import FLEET, check, eventually, expect, expect_equal
-from cluster import free_port
-from hosts import Hosts
-from operating import quorate
-from programs import start
+from support.checking import FLEET, check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.hosts import Hosts
+from support.membership import wipe
+from support.operating import quorate
+from support.programs import start
 
 PATIENCE = 60
 OTHER_CLUSTER = "leads to another cluster"
@@ -82,12 +83,6 @@ def single(ctx, name):
     member = ctx.member(name, *ctx.urls()).start()
     ctx.wait_healthy([member])
     return member
-
-
-def wipe(ctx, member):
-    member.kill()
-    shutil.rmtree(member.data)
-    ctx.wait_healthy([member.start()])
 
 
 def ctl(ctx, member, *arguments):

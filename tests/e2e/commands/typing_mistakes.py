@@ -10,14 +10,13 @@ import ssl
 import subprocess
 import threading
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from cluster import ROOT, credentials, free_port, request
-from edition import launchers
-from operating import PATIENCE, Client, endpoints, quorate, shell_settings
-from pki import a_year_ago
-
-from tls import Certificates
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import ROOT, credentials, free_port, request
+from support.edition import launchers
+from support.operating import PATIENCE, Client, endpoints, quorate, shell_settings
+from support.pki import a_year_ago
+from support.tls import Certificates
 
 TOKEN = "0123456789abcdef0123456789abcdef"
 

@@ -8,16 +8,16 @@ import pathlib
 import re
 import time
 
-import gateway
-from checking import BOTH, BRIDGE, check, eventually, expect, expect_equal
-from checks_sick import repeating
-from cluster import request
-from hosts import Hosts
-from operating import metric, shell_settings
-from programs import etcdctl, etcdctl_command, start, v3_directory
-from v3_clients import COUNTER, increment_with_v2, java, printed, start_clients
+from support import gateway
+from support.checking import BOTH, BRIDGE, check, eventually, expect, expect_equal
+from support.cluster import request
+from support.hosts import Hosts
+from support.operating import metric, shell_settings
+from support.programs import etcdctl, etcdctl_command, start, v3_directory
+from support.steady_load import repeating
+from support.v3_clients import COUNTER, increment_with_v2, java, printed, start_clients
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "deploy/failures.md"
+PAGE = pathlib.Path(__file__).resolve().parents[3] / "deploy/failures.md"
 CUT_OFF = "cut off from the cluster"
 WATCHERS = "etcd_debugging_store_watchers"
 ENDED_WATCHES = 'grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}'

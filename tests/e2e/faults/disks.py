@@ -7,11 +7,12 @@ import statistics
 import subprocess
 import time
 
-from checking import MOUNTS, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from checks_members import add
-from cluster import can_write, request
-from disks import DISK_MIB, MIB, FaultyDisk, faulty_cluster, fill, free_disk, free_mib, give_own_disk, mount
-from operating import metric
+from support.checking import MOUNTS, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import can_write, request
+from support.disks import DISK_MIB, MIB, FaultyDisk, faulty_cluster, fill, free_disk, free_mib, give_own_disk, mount
+from support.membership import add
+from support.operating import metric
+from support.watching import Waiter
 
 # With less free space, the disk is "nearly full".
 RESERVE_MIB = DISK_MIB // 10
@@ -110,8 +111,6 @@ def full_leader(ctx):
 @check("disk-full-of-all-members", timeout=120)
 def all_full(ctx):
     """Members reject writes before the disks are full. Reads, watches, renewals, deletes and expiry still work."""
-    from watching import Waiter
-
     members = disk_cluster(ctx)
     ctx.put(members[0], "/announce/web", "10.0.0.7:80", ttl=600)
     ctx.put(members[0], "/announce/short", "v", ttl=4)

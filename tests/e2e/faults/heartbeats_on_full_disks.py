@@ -2,15 +2,14 @@
 
 import time
 
-from checking import check, expect, expect_equal
-from checks_dns import Server
-from checks_follow import Follower
-from cluster import can_write, request
-from disks import fill, free_disk, give_own_disk
-from driver import Loop, expect_alive
-from fleet import SecretFleet, names, probe, wait_for, wait_for_log, wait_for_reserve
-from operating import Client, metric
-from programs import etcdctl_command, start
+from support.checking import check, expect, expect_equal
+from support.cluster import can_write, request
+from support.disks import fill, free_disk, give_own_disk
+from support.driver import Loop, expect_alive
+from support.fleet import SecretFleet, names, probe, wait_for, wait_for_log, wait_for_reserve
+from support.operating import Client, metric
+from support.programs import etcdctl_command, start
+from support.service_lookups import Follower, Server
 
 # With this size, a disk has the default reserve of 64 MiB.
 DISK_MIB = 640

@@ -2,8 +2,8 @@
 
 import subprocess
 
-from checking import BRIDGE, MOUNTS, check, eventually, expect, expect_equal
-from cluster import request
+from support.checking import BRIDGE, MOUNTS, check, eventually, expect, expect_equal
+from support.cluster import request
 
 MIB = 1 << 20
 

@@ -1,46 +1,21 @@
 """One member with a slow or hanging disk, a long absence, or a late start harms no client."""
 
 import contextlib
-import threading
 import time
 
-import gateway
-from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from cluster import request
-from disks import HANGS, FaultyDisk, faulty_cluster
-from keep_alives import Leases
-from membership import followers
-from operating import metric
-from websocket import WebSocket
+from support import gateway
+from support.checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from support.cluster import request
+from support.disks import HANGS, FaultyDisk, faulty_cluster
+from support.keep_alives import Leases
+from support.membership import followers
+from support.operating import metric
+from support.steady_load import repeating, writing
+from support.websocket import WebSocket
 
 
 def term(member):
     return int(gateway.call(member, "maintenance/status", {})["raftTerm"])
-
-
-@contextlib.contextmanager
-def repeating(interval, *actions):
-    """Runs each action again and again. A new run does not wait for the last one, and may get no response."""
-    stopped = threading.Event()
-
-    def attempt(action):
-        with contextlib.suppress(OSError):
-            action()
-
-    def run():
-        while not stopped.wait(interval):
-            for action in actions:
-                threading.Thread(target=attempt, args=[action], daemon=True).start()
-
-    threading.Thread(target=run, daemon=True).start()
-    try:
-        yield
-    finally:
-        stopped.set()
-
-
-def writing(member):
-    return repeating(0.1, lambda: request("PUT", member.key("/load"), {"value": "v"}))
 
 
 @check("sick-leader-hands-over", needs=[QUIET])

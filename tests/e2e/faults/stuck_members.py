@@ -5,21 +5,16 @@ import contextlib
 import os
 import pathlib
 import re
-import sys
 import time
 
-import gateway
 import grpc
-from checking import check, eventually, expect, expect_equal
-from cluster import can_write, connect, is_running, request
-from disks import HANGS, FaultyDisk
-from programs import etcdctl, etcdctl_command, start
-from threads import frozen_core, thread_states
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
-import greedy_clients as greedy  # noqa: E402
-from greedy_clients import TIMEOUT, pb  # noqa: E402
-from members import control_group  # noqa: E402
+from support import gateway
+from support.benches import TIMEOUT, control_group, greedy, pb
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import can_write, connect, is_running, request
+from support.disks import HANGS, FaultyDisk
+from support.programs import etcdctl, etcdctl_command, start
+from support.threads import frozen_core, thread_states
 
 TTL = 30
 # A blocked core stops its member after this many seconds.

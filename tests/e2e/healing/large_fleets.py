@@ -2,12 +2,12 @@
 
 import time
 
-import gateway
-from checking import ALONE, check, expect, expect_equal
-from cluster import free_port
-from fleet import Fleet, wait_for
-from programs import start, v3_directory
-from replacements import SlowLinks
+from support import gateway
+from support.checking import ALONE, check, expect, expect_equal
+from support.cluster import free_port
+from support.fleet import Fleet, wait_for
+from support.links import SlowLinks
+from support.programs import start, v3_directory
 
 MACHINES = 64
 # In seconds.

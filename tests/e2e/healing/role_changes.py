@@ -7,11 +7,11 @@ import os
 import socket
 import time
 
-from checking import BRIDGE, CheckFailed, check, eventually, expect, expect_equal
-from cluster import REQUEST_TIMEOUT, can_write, connect, request
-from disks import HANGS, FaultyDisk, fill, give_own_disk
-from driver import Loop, expect_alive
-from fleet import (
+from support.checking import BRIDGE, CheckFailed, check, eventually, expect, expect_equal
+from support.cluster import REQUEST_TIMEOUT, can_write, connect, request
+from support.disks import HANGS, FaultyDisk, fill, give_own_disk
+from support.driver import Loop, expect_alive
+from support.fleet import (
     NEVER,
     VOTE_DELAY,
     Fleet,
@@ -25,7 +25,7 @@ from fleet import (
     wait_for_log,
     wait_for_reserve,
 )
-from operating import PATIENCE
+from support.operating import PATIENCE
 
 # In seconds. Meanwhile, a forwarder with the flags of `with_places` asks for a place several times.
 SEVERAL_ATTEMPTS = 5

@@ -7,14 +7,13 @@ import socket
 import threading
 import time
 
-import gateway
-import rollouts
-from checking import BRIDGE, check, expect, expect_equal
-from cluster import can_write, free_port
-from edition import TOKEN, service_with_token
-from fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, probe, wait_for, wait_for_log, wipe
-from operating import PATIENCE, endpoints, metric, quorate
-from programs import v3_directory
+from support import gateway, rollouts
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.cluster import can_write, free_port
+from support.edition import TOKEN, service_with_token
+from support.fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, probe, wait_for, wait_for_log, wipe
+from support.operating import PATIENCE, endpoints, metric, quorate
+from support.programs import v3_directory
 
 FORWARDS = "forwarding clients to its members"
 
@@ -31,7 +30,7 @@ def replace_founders(fleet):
 
 @check("rollout-of-a-full-cluster", timeout=500, needs=[BRIDGE])
 def rollout(ctx):
-    """A short run of rollouts.py. The TTL is longer, because other checks run at the same time."""
+    """A short run of long/rollouts.py. The TTL is longer, because other checks run at the same time."""
     fleet = HostFleet(ctx, zones=3, flags=("-cluster-max-members", 4), vote_delay=4)
     ctx.note(rollouts.run(fleet, count=6, machines=5, kills=[True, False], ttl=20))
 

@@ -3,12 +3,12 @@
 import json
 import time
 
-from checking import check, expect, expect_equal
-from cluster import request
-from edition import launchers
-from fleet import VOTE_DELAY, Fleet, names, new_token, plain_service, wait_for, wait_for_reserve, wipe
-from manual import blocks
-from operating import PATIENCE, endpoints, quorate, shell_settings
+from support.checking import check, expect, expect_equal
+from support.cluster import request
+from support.edition import launchers
+from support.fleet import VOTE_DELAY, Fleet, names, new_token, plain_service, wait_for, wait_for_reserve, wipe
+from support.manual import blocks
+from support.operating import PATIENCE, endpoints, quorate, shell_settings
 
 
 def expect_as_documented(ctx, member, block):

@@ -3,13 +3,12 @@
 import shutil
 import time
 
-import gateway
-import replacements
-from checking import check, expect, expect_equal
-from cluster import can_write, free_port
-from fleet import NEVER, VOTE_DELAY, Fleet, answering_name, healing, names, wait_for, wait_for_log, wait_for_reserve, wipe
-from membership import expect_ends_as_removed
-from operating import PATIENCE, endpoints
+from support import gateway, replacements
+from support.checking import check, expect, expect_equal
+from support.cluster import can_write, free_port
+from support.fleet import NEVER, VOTE_DELAY, Fleet, answering_name, healing, names, wait_for, wait_for_log, wait_for_reserve, wipe
+from support.membership import expect_ends_as_removed
+from support.operating import PATIENCE, endpoints
 
 AWAITED = "there is no quorum: waiting for these voters"
 
@@ -325,5 +324,5 @@ def full_cluster(ctx):
 
 @check("healing-replacements", timeout=400)
 def short_replacements(ctx):
-    """A short run of replacements.py. The TTL is longer, because other checks run at the same time."""
+    """A short run of long/replacements.py. The TTL is longer, because other checks run at the same time."""
     ctx.note(replacements.run(ctx, count=4, machines=4, ttl=9))

@@ -1,22 +1,24 @@
 #!/usr/bin/env python3
 """Machines announce themselves and a Kubernetes API server writes, while one fault follows the other.
 
-    tests/e2e/announcements.py --quorate target/release/quorate
+    tests/e2e/long/announcements.py --quorate target/release/quorate
 
 Some machines repeat `etcdctl set --ttl 5`, and others keep a v3 lease of 5 seconds alive. Fails if an announcement
 disappears, if a look-up fails or lacks one, or if an object of Kubernetes is lost. Needs the environment of run.py.
 """
 
+import pathlib
+import sys
 import time
 
-import gateway
-import standalone
-from checking import expect, expect_equal
-from control_plane import CONFIG_MAPS, ControlPlane
-from disks import HANGS, faulty_cluster
-from driver import PREFIX, Loop, Services, expect_alive
-from membership import expect_ends_as_removed, followers, remove
-from programs import etcdctl
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from support import gateway, standalone
+from support.checking import expect, expect_equal
+from support.control_plane import CONFIG_MAPS, ControlPlane
+from support.disks import HANGS, faulty_cluster
+from support.driver import PREFIX, Loop, Services, expect_alive
+from support.membership import expect_ends_as_removed, followers, remove
+from support.programs import etcdctl
 
 # In seconds. The lease of the Go client has the same.
 TTL = 5

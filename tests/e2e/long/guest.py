@@ -2,14 +2,17 @@
 
 import argparse
 import os
+import pathlib
 import re
+import sys
 import time
 
-from checking import eventually, expect, expect_equal
-from cluster import Context
-from fleet import new_token, plain_service, secret_file
-from hosts import Hosts
-from programs import start
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from support.checking import eventually, expect, expect_equal
+from support.cluster import Context
+from support.fleet import new_token, plain_service, secret_file
+from support.hosts import Hosts
+from support.programs import start
 
 # In seconds: the default vote delay, and time for an election and for the swap. A killed voter is replaced by then.
 HEALING_SECONDS = 40

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what an idle fleet costs, for several numbers of members with data. All other machines forward their clients.
 
-    tests/e2e/idle_fleet.py --quorate target/release/quorate --machines 100 --members 4 16 64
+    tests/e2e/long/idle_fleet.py --quorate target/release/quorate --machines 100 --members 4 16 64
 
 All machines have one token of size 3 and the default delays. Prints a row of a Markdown table for each number of members.
 The bytes are what the voters send to other members for one small write, without the heartbeats of the same time.
@@ -10,12 +10,14 @@ The bytes are what the voters send to other members for one small write, without
 import pathlib
 import re
 import statistics
+import sys
 import time
 
-import standalone
-from checking import allow_open_files, expect_equal
-from cluster import request
-from fleet import Fleet
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from support import standalone
+from support.checking import allow_open_files, expect_equal
+from support.cluster import request
+from support.fleet import Fleet
 
 WRITES = 200
 # Machines start in groups, because few cores must start all of them.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Loads objects through a Kubernetes API server into three members, and changes them while members are killed.
 
-    tests/e2e/kubernetes_soak.py --quorate target/release/quorate
+    tests/e2e/long/kubernetes_soak.py --quorate target/release/quorate
 
 Each round lists all objects in pages. It kills a member after a third of the pages, and starts it again after two thirds. In
 every second round, that member is the leader. The first member is never killed, because a restart would hide a leak.
@@ -25,12 +25,13 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import kubeadm
-from checking import CheckFailed, eventually, expect, expect_equal
-from cluster import Context, use_ports
-from control_plane import CONFIG_MAPS, ControlPlane
-from programs import etcdctl, v3_directory
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from soak import MIB, disk_use
+from support import kubeadm
+from support.checking import CheckFailed, eventually, expect, expect_equal
+from support.cluster import Context, use_ports
+from support.control_plane import CONFIG_MAPS, ControlPlane
+from support.programs import etcdctl, v3_directory
 
 LOADERS = 16
 PAGE = 500

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The machines of a full cluster with much data are rebooted in turn, and then replaced in turn.
 
-    tests/e2e/reboots.py --quorate target/release/quorate
+    tests/e2e/long/reboots.py --quorate target/release/quorate
 
 Each machine is a network namespace with a daemon, which has the default settings. Beside it, etcd's client holds a lease of
 10 seconds through that daemon. Every second machine ends by a power cut. Fails if a machine loses its lease because of what
@@ -10,14 +10,16 @@ happens to another one. Needs root, the environment of run.py, and memory for th
 
 import base64
 import os
+import pathlib
 import statistics
+import sys
 
-import gateway
-import standalone
-from checking import expect_equal
-from driver import Driver, Services, read
-from fleet import HostFleet
-from operating import Client
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from support import gateway, standalone
+from support.checking import expect_equal
+from support.driver import Driver, Services, read
+from support.fleet import HostFleet
+from support.operating import Client
 
 # In seconds.
 TTL = 10

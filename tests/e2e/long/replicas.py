@@ -12,19 +12,21 @@ import pathlib
 import random
 import re
 import shutil
+import sys
 import threading
 import time
 import types
 
-from checking import eventually, expect, expect_equal
-from cluster import request
-from disks import FaultyDisk
-from fleet import secret_file
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from guest import last, leaders, run_scenario
-from hosts import Hosts
-from programs import start, write
+from support.checking import eventually, expect, expect_equal
+from support.cluster import request
+from support.disks import FaultyDisk
+from support.fleet import secret_file
+from support.hosts import Hosts
+from support.programs import start, write
 
-MANIFEST = (pathlib.Path(__file__).resolve().parents[2] / "src/embed/examples/service.yaml").read_text()
+MANIFEST = (pathlib.Path(__file__).resolve().parents[3] / "src/embed/examples/service.yaml").read_text()
 FOUNDERS = re.search(r'name: FOUNDERS, value: "(.*)"', MANIFEST)[1]
 ALL_REPLICAS = re.search(r"name: ALL_REPLICAS, value: ([\w-]+)", MANIFEST)[1]
 SOLE_FOUNDER = FOUNDERS.split(",")[0]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the recommended fleet for hours under a small, mixed load, and checks that it does not grow or slow down.
 
-    tests/e2e/soak.py --quorate target/release/quorate
+    tests/e2e/long/soak.py --quorate target/release/quorate
 
 Five machines vote. They have a cluster secret and the default settings, and only their peer ports are open to each other. Three of them
 stay, serve the load and are measured. The other two are replaced again and again, also while they lead. The services of each machine
@@ -24,12 +24,13 @@ import sys
 import threading
 import time
 
-import standalone
-from cluster import request
-from driver import Driver, Loop, Services, expect_alive
-from fleet import SecretFleet
-from operating import endpoints, quorate
-from soak_load import ImpatientWatcher, LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from support import standalone
+from support.cluster import request
+from support.driver import Driver, Loop, Services, expect_alive
+from support.fleet import SecretFleet
+from support.operating import endpoints, quorate
+from support.soak_load import ImpatientWatcher, LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
 
 MIB = 1 << 20
 # For each API.

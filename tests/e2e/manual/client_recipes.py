@@ -8,18 +8,18 @@ import re
 import shlex
 import socket
 
-from checking import FLEET, PROCESSOR, allow_open_files, check, expect, expect_equal
-from checks_secret import FORWARDS
-from cluster import request, use_users
-from fleet import Fleet, secret_file, wait_for, wait_for_log
-from manual import blocks
-from operating import PATIENCE, Client, quorate
-from programs import start, v3_directory, write
-from recommended import open_tunnel
-from v3_clients import printed
-from watching import Waiter
+from support.checking import FLEET, PROCESSOR, allow_open_files, check, expect, expect_equal
+from support.cluster import request, use_users
+from support.cluster_secret import FORWARDS
+from support.fleet import Fleet, secret_file, wait_for, wait_for_log
+from support.manual import blocks
+from support.operating import PATIENCE, Client, quorate
+from support.programs import start, v3_directory, write
+from support.recommended import open_tunnel
+from support.v3_clients import printed
+from support.watching import Waiter
 
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+DEPLOY = pathlib.Path(__file__).resolve().parents[3] / "deploy"
 
 
 def here(text):

@@ -1,14 +1,13 @@
 """Installs the packages on machines with systemd, and runs the commands of the manual there."""
 
-import json
 import os
 import pathlib
 import re
 
-from checking import MOUNTS, check, eventually, expect, expect_equal
-from checks_runbooks import ADD_THROUGH_V2, ADDRESSES_FOR_V2
-from machines import Machine, Network
-from manual import MANUAL, blocks
+from support.checking import MOUNTS, check, eventually, expect, expect_equal
+from support.machines import Machine, Network
+from support.manual import ADD_THROUGH_V2, ADDRESSES_FOR_V2, MANUAL, blocks
+from support.packages import build_packages, unpack_image
 
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
@@ -34,22 +33,6 @@ NOT_RUN = {
     "cp -a /var/lib/etcd": "The suite `import` converts copies of data directories.",
 }
 
-REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-
-
-def build_packages(ctx):
-    """Packs the programs that this run checks, without their debug information."""
-    programs = ctx.dir / "programs"
-    programs.mkdir()
-    for name in ("quorate", "etcdctl"):
-        done = ctx.run("strip", "-o", programs / name, ctx.programs[name])
-        expect_equal(done.returncode, 0, f"strip: {done.stderr}")
-    packages = ctx.dir / "packages"
-    build = REPOSITORY / "deploy/package/package.py"
-    done = ctx.run(build, "--programs", programs, "--arch", "amd64", "--out", packages, "--fast", timeout=240)
-    expect_equal(done.returncode, 0, f"package.py: {done.stderr}")
-    return packages
-
 
 def install(machine, packages, network, number):
     """Installs the Debian package on the first machine, and the archive on the others. Sets the addresses."""
@@ -70,27 +53,6 @@ def packages(ctx):
     built = pathlib.Path(os.getenv("PACKAGES") or build_packages(ctx))
     run_image(ctx, built)
     run_cluster(ctx, built)
-
-
-def unpack_image(ctx, archive):
-    """Returns the directory with the files of a container image, and its settings."""
-    unpacked, root = ctx.dir / "image", ctx.dir / "root"
-
-    def unpack(archive, directory):
-        directory.mkdir()
-        done = ctx.run("tar", "--extract", "--same-owner", "--file", archive, "--directory", directory)
-        expect_equal(done.returncode, 0, f"tar: {done.stderr}")
-
-    def blob(descriptor):
-        return unpacked / "blobs" / descriptor["digest"].replace(":", "/")
-
-    unpack(archive, unpacked)
-    [described] = json.loads((unpacked / "index.json").read_text())["manifests"]
-    manifest = json.loads(blob(described).read_text())
-    config = json.loads(blob(manifest["config"]).read_text())["config"]
-    [layer] = manifest["layers"]
-    unpack(blob(layer), root)
-    return root, config
 
 
 def run_image(ctx, packages):
@@ -232,11 +194,12 @@ def serve_names(network, machine):
 @check("documented-completely")
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
-    names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
-    names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
-    names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "checks_fleet_clients.py", "../hosts/recipes.py")
-    names += ("checks_lock_queues.py", "../hosts/locks.py", "checks_after_recovery.py", "checks_shared_teams.py")
-    source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
+    names = ("../hosts/locks.py", "../hosts/recipes.py", "backup/changes.py", "backup/copied_directories.py", "backup/undo.py")
+    names += ("commands/lock_queues.py", "healing/settings.py", "manual/client_recipes.py", "manual/packages.py", "manual/runbooks.py")
+    names += ("manual/service_recipes.py", "manual/tls_and_users.py", "manual/tutorial.py", "recovery/after_recovery.py")
+    names += ("recovery/small_revisions.py", "security/cluster_secret.py", "security/shared_teams.py", "security/tenants.py")
+    names += ("start/etcd_swap.py", "support/lookups.py")
+    source = "".join((pathlib.Path(__file__).parents[1] / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust.
     manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
     for section in re.split(r"^(?=#+ )", manual, flags=re.MULTILINE)[1:]:

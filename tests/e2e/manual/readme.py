@@ -5,12 +5,12 @@ import pathlib
 import re
 import textwrap
 
-from checking import BRIDGE, check, eventually, expect, expect_equal
-from hosts import Hosts
-from operating import PATIENCE, shell_settings
-from programs import start
+from support.checking import BRIDGE, check, eventually, expect, expect_equal
+from support.hosts import Hosts
+from support.operating import PATIENCE, shell_settings
+from support.programs import start
 
-README = (pathlib.Path(__file__).resolve().parents[2] / "README.md").read_text()
+README = (pathlib.Path(__file__).resolve().parents[3] / "README.md").read_text()
 
 # In a network namespace of its own, the default ports are free. The end of the shell ends all its processes.
 START = """

@@ -4,17 +4,13 @@ import json
 import pathlib
 import re
 
-from checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
-from checks_sessions import is_shown, steps
-from machines import Machine, Network
-from manual import MANUAL, blocks, confirmed
+from support.checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
+from support.machines import Machine, Network
+from support.manual import ADD_THROUGH_V2, ADDRESSES_FOR_V2, MANUAL, blocks, confirmed, is_shown, steps
 
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+DEPLOY = pathlib.Path(__file__).resolve().parents[3] / "deploy"
 # What a recovery adds to indexes and revisions, at least.
 JUMP = 100_000
-# The manual adds n4 through v3. This is the same through v2.
-ADD_THROUGH_V2 = "quorate v2 member add n4 http://10.0.0.4:7001"
-ADDRESSES_FOR_V2 = "ETCD_ADDR=10.0.0.4:4001\nETCD_PEER_ADDR=10.0.0.4:7001\n"
 
 
 def for_machine(commands, number):

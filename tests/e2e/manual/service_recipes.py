@@ -7,13 +7,13 @@ import pathlib
 import signal
 import time
 
-from checking import check, eventually, expect, expect_equal
-from cluster import free_port, request
-from manual import blocks
-from operating import PATIENCE, shell_settings
-from programs import find, start, write
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import free_port, request
+from support.manual import blocks
+from support.operating import PATIENCE, shell_settings
+from support.programs import find, start, write
 
-UNITS = pathlib.Path(__file__).resolve().parents[2] / "deploy/systemd"
+UNITS = pathlib.Path(__file__).resolve().parents[3] / "deploy/systemd"
 
 
 def fetch(port):

@@ -3,31 +3,17 @@
 import re
 import time
 
-import programs
-from checking import check, eventually, expect, expect_equal
-from checks_sick import writing
-from disks import HANGS, faulty_cluster
-from manual import blocks
-from operating import PATIENCE, Client, answer_on_terminal, endpoints, put_op, quorate, shell_settings, timestamp
-
-# What differs from run to run: times, IDs and names of temporary files, versions, round trips, and sizes with a unit.
-VARYING = r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{8,16}\b|(?<![\d.])\d+\.\d+\.\d+(?![\d.])|\b[\d.]+ (?:ms|[KMGT]iB)\b|(?<=quorate-undo-)\w{6}"
-
-
-def steps(text):
-    """The commands that follow a prompt, each with the output that the page shows."""
-    return re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
+from support import programs
+from support.checking import check, eventually, expect, expect_equal
+from support.disks import HANGS, faulty_cluster
+from support.manual import blocks, is_shown, steps
+from support.operating import PATIENCE, Client, answer_on_terminal, endpoints, put_op, quorate, shell_settings, timestamp
+from support.steady_load import writing
 
 
 def session(heading):
     """The steps of all blocks of a section."""
     return steps("\n".join(blocks(heading)))
-
-
-def is_shown(printed, shown):
-    """Compares two outputs, except for the width of columns and what varies. On the page, `...` stands for any text."""
-    printed, shown = (" ".join(re.sub(VARYING, "*", text).split()) for text in (printed, shown))
-    return re.fullmatch(".*".join(map(re.escape, shown.split("..."))), printed)
 
 
 class Terminal:

@@ -3,9 +3,9 @@
 import os
 import re
 
-from checking import check, eventually, expect, expect_equal
-from cluster import free_port
-from manual import blocks
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.manual import blocks
 
 PORTS = ("4001", "7001", "2379", "2380")
 

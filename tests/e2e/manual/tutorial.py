@@ -5,11 +5,11 @@ import os
 import pathlib
 import re
 
-from checking import check, expect, expect_equal
-from fleet import secret_file
-from manual import blocks
+from support.checking import check, expect, expect_equal
+from support.fleet import secret_file
+from support.manual import blocks
 
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+DEPLOY = pathlib.Path(__file__).resolve().parents[3] / "deploy"
 
 
 def expect_session(ctx, text, timeout):

@@ -1,18 +1,15 @@
 """Members are added, promoted, replaced and removed while clients write."""
 
-import contextlib
 import json
-import math
 import shutil
-import socket
 import statistics
-import threading
 import time
 
-from checking import QUIET, check, eventually, expect, expect_equal
-from checks_faults import SMALL_LOGS, expect_all_written, start_writers, stop_writers, write_times
-from cluster import free_port, request
-from membership import etcdctl, expect_ends_as_removed, id_of, listed, remove
+from support.checking import QUIET, check, eventually, expect, expect_equal
+from support.cluster import request
+from support.links import Relay
+from support.membership import add, etcdctl, expect_ends_as_removed, id_of, join, listed, remove
+from support.writers import SMALL_LOGS, expect_all_written, start_writers, stop_writers, write_times
 
 # In seconds: two election timeouts with the default settings. Limits the median, because a busy machine may delay single writes.
 LONGEST_WRITE_PAUSE = 2.0
@@ -28,40 +25,10 @@ def send(ctx, method, url, body=None):
     return int(status), text
 
 
-def add(ctx, running, name, extra=SMALL_LOGS, program="etcdctl", relay=None):
-    """Adds a member with etcdctl. Returns the member, which is not started, with the settings that etcdctl has printed.
-
-    If there is a `relay`, the other members connect to the new one through it.
-    """
-    ports = (free_port(), free_port())
-    address = f"127.0.0.1:{ports[1]}"
-    if relay:
-        relay.serve(address)
-        address = relay.address
-    done = etcdctl(ctx, running, "member", "add", name, f"http://{address}", program=program)
-    expect_equal(done.returncode, 0, f"etcdctl member add {name}: {done.stdout}{done.stderr}")
-    settings = dict(line.split("=", 1) for line in done.stdout.splitlines() if line.startswith("ETCD_"))
-    settings = {key: value.strip('"') for key, value in settings.items()}
-    expect_equal(settings["ETCD_INITIAL_CLUSTER_STATE"], "existing", "the setting that etcdctl prints")
-    return ctx.member(
-        name, "--listen-client-urls", "http://{client}", "--advertise-client-urls", "http://{client}",
-        "--listen-peer-urls", "http://{peer}", "--initial-advertise-peer-urls", f"http://{address}", *extra,
-        ports=ports, env=settings,
-    )  # fmt: skip
-
-
 def votes(ctx, running, member):
     """Whether the running member lists the other one as a voter."""
     entry = next((entry for entry in listed(ctx, running).values() if entry["name"] == member.name), None)
     return entry is not None and not entry.get("isLearner")
-
-
-def join(ctx, running, name, **options):
-    """Adds and starts a member, and waits until it has a vote."""
-    member = add(ctx, running, name, **options).start()
-    # A new member is healthy when it has its vote.
-    ctx.wait_healthy([member])
-    return member
 
 
 def longest_pause(writers, since, until):
@@ -172,59 +139,6 @@ def follow_a_new_leader(ctx):
     names = sorted(member.name for member in (old, other, new))
     eventually(lambda: sorted(entry["name"] for entry in listed(ctx, old).values()) == names, 10, "the old member lists the new one")
     ctx.wait_healthy([old, other, new])
-
-
-class Relay:
-    """A TCP proxy for a peer port. It closes the first connection on which the member has received `cut_after` bytes.
-
-    Each read is passed on after `delay` seconds.
-    """
-
-    def __init__(self, ctx, cut_after=math.inf, delay=0):
-        self.delay = delay
-        self.cut_after, self.cut = cut_after, False
-        self.passed = []  # number of bytes to the member, for each connection
-        self.lock = threading.Lock()
-        self.listener = socket.create_server(("127.0.0.1", free_port()))
-        ctx.cleanups.append(self.listener.close)
-
-    @property
-    def address(self):
-        return f"127.0.0.1:{self.listener.getsockname()[1]}"
-
-    def serve(self, to):
-        host, port = to.split(":")
-        threading.Thread(target=self.accept, args=((host, int(port)),), daemon=True).start()
-
-    def accept(self, to):
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = self.listener.accept()
-                try:
-                    server = socket.create_connection(to)
-                except OSError:
-                    client.close()
-                    continue
-                with self.lock:
-                    self.passed.append(0)
-                    number = len(self.passed) - 1
-                for source, sink, counts in ((client, server, number), (server, client, None)):
-                    threading.Thread(target=self.pump, args=(source, sink, counts), daemon=True).start()
-
-    def pump(self, source, sink, number):
-        with contextlib.suppress(OSError), source, sink:
-            while data := source.recv(1 << 16):
-                time.sleep(self.delay)
-                sink.sendall(data)
-                if number is None:
-                    continue
-                with self.lock:
-                    self.passed[number] += len(data)
-                    if not self.cut and self.passed[number] >= self.cut_after:
-                        self.cut = True
-                        break
-            for end in (source, sink):
-                end.shutdown(socket.SHUT_RDWR)
 
 
 @check("members-snapshot-resumes", timeout=150)

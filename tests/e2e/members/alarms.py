@@ -3,23 +3,16 @@
 import json
 import time
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from checks_takeover import leader
-from edition import READY, call_as, enable_users, launchers, succeed, wait_for_line
-from gateway import attempt, b64, call
-from programs import etcdctl, v3_directory
+from support import gateway
+from support.alarms import alarm, change
+from support.checking import check, eventually, expect, expect_equal
+from support.edition import READY, call_as, enable_users, launchers, succeed, wait_for_line
+from support.gateway import attempt, b64, call
+from support.programs import etcdctl, v3_directory
+from support.takeover import leader
 
 PUT = {"key": b64("a"), "value": b64("1")}
 DELETE = {"key": b64("none")}
-
-
-def change(action, alarm, member="7"):
-    return {"action": action, "alarm": alarm, "memberID": member}
-
-
-def alarm(member, *arguments):
-    return call(member, "maintenance/alarm", change(*arguments)).get("alarms")
 
 
 def observe(ctx, member, tool):

@@ -7,15 +7,15 @@ import re
 import time
 import urllib.parse
 
-from checking import check, eventually, expect, expect_equal
-from cluster import Member, can_write, connect, free_port, request
-from disks import FaultyDisk
-from fleet import Fleet, wipe
-from keep_alives import Leases
-from operating import Archiver, endpoints, quorate
-from threads import frozen_core
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import Member, can_write, connect, free_port, request
+from support.disks import FaultyDisk
+from support.fleet import Fleet, wipe
+from support.keep_alives import Leases
+from support.operating import Archiver, endpoints, quorate
+from support.threads import frozen_core
 
-DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
+DEPLOY = pathlib.Path(__file__).parents[3] / "deploy"
 # Replaces the ranges of the rules, which are minutes or hours.
 RANGE = "20s"
 

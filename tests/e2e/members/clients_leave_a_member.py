@@ -1,11 +1,11 @@
 """Clients leave a member that cannot serve them. etcd's Go client repeats no write that a member has answered."""
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from checks_accidents import expect_suspended, wipe, write_to_all
-from membership import expect_ends_as_removed, remove
-from programs import start, v3_directory
-from v3_clients import printed
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.membership import expect_ends_as_removed, remove
+from support.programs import start, v3_directory
+from support.suspension import expect_suspended, wipe, write_to_all
+from support.v3_clients import printed
 
 
 def start_puts(ctx, members):

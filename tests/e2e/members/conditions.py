@@ -19,25 +19,21 @@ import os
 import pathlib
 import re
 import socket
-import sys
 import threading
 import time
 
-import gateway
 import grpc
-from checking import check, expect, expect_unless_busy, retry
-from checks_accidents import wipe
-from checks_alarms import alarm
-from cluster import can_write, connect, free_port, request
-from disks import HANGS, FaultyDisk, fill, free_disk, give_own_disk
-from fleet import NEVER, Fleet, probe, wait_for
-from membership import remove
-from operating import PATIENCE
-from threads import frozen_core
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
-import greedy_clients as greedy  # noqa: E402
-from greedy_clients import pb  # noqa: E402
+from support import gateway
+from support.alarms import alarm
+from support.benches import greedy, pb
+from support.checking import check, expect, expect_unless_busy, retry
+from support.cluster import can_write, connect, free_port, request
+from support.disks import HANGS, FaultyDisk, fill, free_disk, give_own_disk
+from support.fleet import NEVER, Fleet, probe, wait_for
+from support.membership import remove
+from support.operating import PATIENCE
+from support.suspension import wipe
+from support.threads import frozen_core
 
 RECORDED = pathlib.Path(__file__).with_name("conditions.json")
 IS_RECORDING = bool(os.environ.get("RECORD_CONDITIONS"))

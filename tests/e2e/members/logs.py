@@ -4,8 +4,8 @@ import glob
 import json
 import os
 
-from checking import check, eventually, expect, expect_equal
-from cluster import request
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import request
 
 
 @check("logs")

@@ -2,10 +2,10 @@
 
 import time
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from cluster import request
-from programs import v3_directory
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import request
+from support.programs import v3_directory
 
 READY = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"]
 PATHS = [

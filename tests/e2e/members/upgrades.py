@@ -3,12 +3,12 @@
 import contextlib
 import itertools
 
-import gateway
-from checking import PROCESSOR, check, expect, expect_equal
-from cluster import request
-from driver import Driver, Loop, Services, expect_alive, read
-from fleet import Fleet, new_token, plain_service, wait_for
-from operating import PATIENCE, endpoints, quorate
+from support import gateway
+from support.checking import PROCESSOR, check, expect, expect_equal
+from support.cluster import request
+from support.driver import Driver, Loop, Services, expect_alive, read
+from support.fleet import Fleet, new_token, plain_service, wait_for
+from support.operating import PATIENCE, endpoints, quorate
 
 MACHINES, PLACES = 7, 5
 # In seconds. It includes the restart of a daemon, and the time until etcd's client connects again.

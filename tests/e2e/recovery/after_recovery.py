@@ -5,8 +5,12 @@ import os
 import shutil
 import time
 
-from checking import BRIDGE, check, expect, expect_equal
-from checks_recover import (
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.cluster import request
+from support.driver import Loop, expect_alive
+from support.fleet import NEVER, Fleet, SecretFleet, answering_name, healing, names, secret_file, wait_for, wait_for_log, wipe
+from support.hosts import Hosts
+from support.lost_quorum import (
     ASIDE,
     FAST,
     KEY,
@@ -26,12 +30,8 @@ from checks_recover import (
     wait_for_status,
     write,
 )
-from cluster import request
-from driver import Loop, expect_alive
-from fleet import NEVER, Fleet, SecretFleet, answering_name, healing, names, secret_file, wait_for, wait_for_log, wipe
-from hosts import Hosts
-from manual import blocks
-from operating import PATIENCE, endpoints, quorate
+from support.manual import blocks
+from support.operating import PATIENCE, endpoints, quorate
 
 FORWARDS = "forwarding clients to its members"
 

@@ -5,10 +5,10 @@ import random
 import shutil
 import time
 
-import programs
-from checking import check, eventually, expect, expect_equal
-from gateway import b64
-from operating import PATIENCE, Archiver, Client, decoded, endpoints, quorate
+from support import programs
+from support.checking import check, eventually, expect, expect_equal
+from support.gateway import b64
+from support.operating import PATIENCE, Archiver, Client, decoded, endpoints, quorate
 
 
 class Day:

@@ -1,29 +1,10 @@
 """Revisions across a restore and a forced new cluster, and the limit of their history."""
 
-import base64
-import json
-
-from checking import check, eventually, expect, expect_equal
-from cluster import request
-from gateway import b64
+from support.checking import check, eventually, expect, expect_equal
+from support.gateway import b64
+from support.revisions import call, pairs, succeed
 
 MARGIN = 1_000_000_000
-
-
-def call(member, method, **body):
-    return request("POST", f"{member.url}/v3/{method}", body=json.dumps(body).encode())
-
-
-def succeed(member, method, **body):
-    answer = call(member, method, **body)
-    expect_equal(answer.status, 200, f"{method} at {member.name}: {answer.text}")
-    return answer.json
-
-
-def pairs(member, revision=0):
-    """Returns the revision of the store, and all its keys by name."""
-    found = succeed(member, "kv/range", key="AA==", range_end="AA==", revision=revision)
-    return int(found["header"]["revision"]), {base64.b64decode(pair["key"]).decode(): pair for pair in found["kvs"]}
 
 
 def expect_continued(member, revision, found):

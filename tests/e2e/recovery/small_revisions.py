@@ -3,12 +3,12 @@
 import shlex
 import shutil
 
-from checking import check, expect, expect_equal
-from checks_recovery import run
-from checks_takeover import etcd_cluster, start_etcd
-from edition import launchers
-from manual import blocks, expect_printed
-from operating import PATIENCE, Client, quorate, shell_settings
+from support.advice import run
+from support.checking import check, expect, expect_equal
+from support.edition import launchers
+from support.manual import blocks, expect_printed
+from support.operating import PATIENCE, Client, quorate, shell_settings
+from support.takeover import etcd_cluster, start_etcd
 
 STEP = 10_000_000
 

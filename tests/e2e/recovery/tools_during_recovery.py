@@ -1,10 +1,10 @@
 """What the tools do during a recovery, and after an operator has given the recovered side up."""
 
-from checking import check, eventually, expect, expect_equal
-from checks_recover import FAST, KEY, named_survivor, recover, wait_for_status, write
-from fleet import NEVER, Fleet, secret_file, wait_for, wait_for_log, wipe
-from operating import PATIENCE, endpoints
-from programs import start
+from support.checking import check, eventually, expect, expect_equal
+from support.fleet import NEVER, Fleet, secret_file, wait_for, wait_for_log, wipe
+from support.lost_quorum import FAST, KEY, named_survivor, recover, wait_for_status, write
+from support.operating import PATIENCE, endpoints
+from support.programs import start
 
 GONE_BACK = "the cluster has lost the changes"
 

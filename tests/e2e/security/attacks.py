@@ -7,8 +7,8 @@ import socket
 import threading
 import time
 
-from checking import PROCESSOR, allow_open_files, check, expect
-from cluster import connect, request
+from support.checking import PROCESSOR, allow_open_files, check, expect
+from support.cluster import connect, request
 
 # The members may open this many files. With the usual limits, the attacks would need more connections.
 OPEN_FILES = 3000

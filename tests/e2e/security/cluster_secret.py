@@ -12,19 +12,19 @@ import socket
 import ssl
 import threading
 
-import gateway
-from checking import BRIDGE, check, expect, expect_equal
-from cluster import ROOT, can_write, credentials, free_port, request
-from disks import DISK_MIB, fill, free_disk, give_own_disk
-from driver import Driver, Loop, Services, expect_alive
-from fleet import (
+from support import gateway
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.cluster import ROOT, credentials, free_port, request
+from support.cluster_secret import AWAITS_LIST, FILE, FORWARDS, KEY, VALUE, ListFleet, expect_no_cluster, wait_with_restarts
+from support.disks import DISK_MIB, fill, free_disk, give_own_disk
+from support.driver import Driver, Loop, Services, expect_alive
+from support.fleet import (
     NEVER,
     Fleet,
     LoopbackFleet,
     SecretFleet,
     answering_name,
     healing,
-    names,
     new_secret,
     secret_file,
     wait_for,
@@ -32,14 +32,12 @@ from fleet import (
     wait_for_reserve,
     wipe,
 )
-from hosts import Hosts
-from manual import blocks
-from operating import PATIENCE, Client
-from replacements import SlowLinks
+from support.hosts import Hosts
+from support.links import SlowLinks
+from support.manual import blocks
+from support.operating import PATIENCE, Client
 
-FILE = "ETCD_CLUSTER_SECRET_FILE"
 FOUR_PLACES = ("-cluster-max-members", 4)
-KEY, VALUE = "/a-private-key", "a-private-value"
 METRICS_PORT = 2381
 # In seconds, as in the manual.
 TTL = 10
@@ -47,9 +45,6 @@ TTL = 10
 HANDSHAKE = b"\x16"
 # The protocol with which a forwarder passes a client to the peer port.
 TUNNEL = "quorate-client"
-
-FORWARDS = "forwarding clients to its members"
-AWAITS_LIST = "a new cluster needs all machines of the list"
 ANOTHER_SECRET = "the other side has another cluster secret"
 NEEDS_SECRET = "only for machines with the cluster secret"
 
@@ -261,37 +256,6 @@ def any_clock_and_address(ctx):
     late = fleet.create().start()
     wait_for_log([late], "closed to newcomers")
     expect_equal(fleet.ids(late), [], "the IDs of a newcomer of a closed cluster")
-
-
-class ListFleet(Fleet):
-    """The first `size` machines are those of the list. They are created at once."""
-
-    def __init__(self, ctx, size, env, **options):
-        ports = [(free_port(), free_port()) for _ in range(size)]
-        listed = ",".join(f"n{number}=http://127.0.0.1:{peer}" for number, (_, peer) in enumerate(ports, 1))
-        super().__init__(ctx, size, discovery=("-initial-cluster", listed), **options)
-        for pair in ports:
-            self.create(ports=pair, env=env)
-
-
-def expect_no_cluster(machines, text):
-    """Each machine logs why it waits, and a write through it fails."""
-    for machine in machines:
-        wait_for_log([machine], text)
-    for machine in machines:
-        expect(not can_write(machine, "/second-cluster"), f"{machine.name} accepts a write")
-
-
-def wait_with_restarts(machines):
-    """Waits until machines are healthy. Like systemd, it starts those again that have given up."""
-
-    def are_healthy():
-        for machine in machines:
-            if not machine.alive:
-                machine.start()
-        return all(machine.healthy() for machine in machines)
-
-    wait_for(are_healthy, f"{names(machines)} are healthy")
 
 
 @check("secret-and-list", timeout=400)

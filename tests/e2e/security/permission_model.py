@@ -7,9 +7,9 @@ an even cell is one of the `KEYS`, and an odd one is everything between two of t
 import random
 from collections import Counter
 
-from checking import check, expect, expect_equal
-from gateway import b64
-from operating import Client
+from support.checking import check, expect, expect_equal
+from support.gateway import b64
+from support.operating import Client
 
 KEYS = [f"/{letter}" for letter in "abcde"]
 ACCESS = {"READ": "r", "WRITE": "w", "READWRITE": "rw"}

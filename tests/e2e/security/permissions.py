@@ -3,10 +3,10 @@
 import json
 import re
 
-from checking import check, expect, expect_equal
-from checks_revisions import call, succeed
-from cluster import credentials, request
-from gateway import b64
+from support.checking import check, expect, expect_equal
+from support.cluster import credentials, request
+from support.gateway import b64
+from support.revisions import call, succeed
 
 PASSWORD = "a-long-password"
 

@@ -2,15 +2,14 @@
 
 import time
 
-from checking import FLEET, check, expect, expect_equal
-from checks_copies import shell
-from checks_proxies import haproxy, nginx
-from cluster import credentials, request
-from disks import fill, free_disk, give_own_disk
-from fleet import wait_for, wait_for_log
-from gateway import b64
-from operating import PATIENCE, Client, endpoints, quorate
-from programs import start, write
+from support.checking import FLEET, check, expect, expect_equal
+from support.cluster import credentials, request
+from support.disks import fill, free_disk, give_own_disk
+from support.fleet import wait_for, wait_for_log
+from support.gateway import b64
+from support.operating import PATIENCE, Client, endpoints, quorate, shell
+from support.programs import start, write
+from support.proxies import haproxy, nginx
 
 PASSWORD = "battery_staple"
 

@@ -5,14 +5,14 @@ import socket
 import threading
 import time
 
-from checking import FLEET, allow_open_files, check, expect, expect_equal
-from checks_dns import Server
-from cluster import ROOT, credentials, free_port, request
-from fleet import wait_for, wait_for_log
-from gateway import b64
-from manual import blocks
-from operating import PATIENCE, Client, endpoints, put_op, quorate, shell_settings
-from programs import start, write
+from support.checking import FLEET, allow_open_files, check, expect, expect_equal
+from support.cluster import ROOT, credentials, free_port, request
+from support.fleet import wait_for, wait_for_log
+from support.gateway import b64
+from support.manual import blocks
+from support.operating import PATIENCE, Client, endpoints, put_op, quorate, shell_settings
+from support.programs import start, write
+from support.service_lookups import Server
 
 PASSWORD = "battery_staple"
 

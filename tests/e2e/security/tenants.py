@@ -5,35 +5,17 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-import programs
-from checking import PROCESSOR, check, eventually, expect, expect_equal
-from cluster import ROOT, Member, free_port, request
-from gateway import b64
-from manual import MANUAL, blocks
-from operating import PATIENCE, Client, endpoints, metric, prefix_range, put_op, quorate, shell_settings, start_restored
+from support import programs
+from support.checking import PROCESSOR, check, eventually, expect, expect_equal
+from support.cluster import ROOT, Member, free_port, request
+from support.gateway import b64
+from support.manual import MANUAL, blocks
+from support.operating import PATIENCE, Client, endpoints, metric, prefix_range, put_op, quorate, shell_settings, start_restored
+from support.tenants import NOISY, QUIET, limit, refusal, with_tenants
 
-NOISY, QUIET = "team-a:password-a", "team-b:password-b"
 NO_SPACE = 'etcdserver: mvcc: database space exceeded: the quota of the prefix "{}" is {}'
 TOO_MANY = 'etcdserver: too many requests: the rate of the user "team-a" is {} requests per second'
 RESOURCE_EXHAUSTED = 8
-
-
-def limit(ctx, members, *arguments, **expected):
-    return quorate(ctx, "limit", *arguments, *endpoints(members), "-u", ROOT, **expected)
-
-
-def with_tenants(member):
-    """Returns a client that is root."""
-    for user in (NOISY, QUIET):
-        Client(member).add_user(user, {f"/{user.partition(':')[0]}/": "READWRITE"})
-    return Client(member).enable_users()
-
-
-def refusal(answer):
-    """The status, the code and the text of an error of either API, or None."""
-    if answer.status in (200, 201):
-        return None
-    return answer.status, answer.json.get("errorCode") or answer.json["code"], answer.json.get("cause") or answer.json["message"]
 
 
 def expect_printed(ctx, member, text):

@@ -1,8 +1,8 @@
 """Clients of a cluster that uses TLS, with and without the right certificates."""
 
-from checking import BOTH, check, expect, expect_equal
-from cluster import ROOT
-from operating import Archiver, Client, endpoints, quorate
+from support.checking import BOTH, check, expect, expect_equal
+from support.cluster import ROOT
+from support.operating import Archiver, Client, endpoints, quorate
 
 
 @check("tls-certificates", targets=BOTH, modes=("tls",))

@@ -6,8 +6,8 @@ import socket
 import subprocess
 import time
 
-from checking import CheckFailed, check, eventually, expect, expect_equal
-from cluster import ROOT, credentials, request
+from support.checking import CheckFailed, check, eventually, expect, expect_equal
+from support.cluster import ROOT, credentials, request
 
 # This user may read and write /services/web/* only.
 WEB = "web:battery_staple"

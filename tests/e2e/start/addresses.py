@@ -2,14 +2,13 @@
 
 import pathlib
 import re
-import shutil
 import socket
 
-from checking import BRIDGE, check, eventually, expect, expect_equal
-from cluster import free_port
-from fleet import secret_file
-from hosts import Hosts
-from name_server import A, NameServer
+from support.checking import BRIDGE, check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.fleet import secret_file
+from support.hosts import Hosts
+from support.name_server import A, NameServer, use_name_server
 
 
 def answers(ctx, url, prefix=()):
@@ -107,14 +106,6 @@ def ipv6(ctx):
     members[0].stop()
     members[0].start()
     ctx.wait_healthy(members)
-
-
-def use_name_server(ctx, namespace, address):
-    # `ip netns exec` uses this file instead of /etc/resolv.conf.
-    settings = pathlib.Path("/etc/netns") / namespace
-    ctx.cleanups.append(lambda: shutil.rmtree(settings, ignore_errors=True))
-    settings.mkdir(parents=True)
-    (settings / "resolv.conf").write_text(f"nameserver {address}\nsearch example\n")
 
 
 @check("addresses-of-a-host-name", needs=[BRIDGE])
@@ -254,7 +245,7 @@ def configuration(ctx):
 @check("cloud-config")
 def cloud_config(ctx):
     """The section `coreos: etcd:` in deploy/systemd/cloud-config.yaml works, with the address of the machine."""
-    document = pathlib.Path(__file__).resolve().parents[2] / "deploy/systemd/cloud-config.yaml"
+    document = pathlib.Path(__file__).resolve().parents[3] / "deploy/systemd/cloud-config.yaml"
     content = re.search(r"path: /etc/quorate/cloud-config.yaml\n.*?content: \|\n(.*?)\n\n", document.read_text(), re.DOTALL)[1]
     service, port, peer_port = ctx.discovery_service(), free_port(), free_port()
     replaced = {"http://HOST:4001/TOKEN": ctx.new_token(service, size=1), "/etc/quorate/secret": secret_file(ctx)}

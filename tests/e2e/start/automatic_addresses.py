@@ -2,10 +2,10 @@
 
 import time
 
-from checking import BRIDGE, check, expect, expect_equal
-from checks_addresses import use_name_server
-from checks_moves import expect_one_cluster, set_flag
-from fleet import LoopbackFleet, SecretFleet, new_token, wait_for, wait_for_log
+from support.addresses import expect_one_cluster, set_flag
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.fleet import LoopbackFleet, SecretFleet, new_token, wait_for, wait_for_log
+from support.name_server import use_name_server
 
 CHANGES = "starting again with the address"
 

@@ -4,8 +4,8 @@ import random
 import re
 import time
 
-from checking import BOTH, BRIDGE, CheckFailed, check, eventually, expect, expect_equal
-from hosts import Hosts
+from support.checking import BOTH, BRIDGE, CheckFailed, check, eventually, expect, expect_equal
+from support.hosts import Hosts
 
 
 @check("bootstrap-discovery")

@@ -6,12 +6,12 @@ import threading
 import urllib.error
 import urllib.request
 
-from checking import BRIDGE, check, expect, expect_equal
-from checks_moves import WAITING, expect_one_cluster, set_flag
-from checks_recover import status, wait_for_status
-from cluster import can_write
-from fleet import NEVER, Fleet, SecretFleet, healing, new_token, wait_for, wait_for_log, wipe
-from operating import PATIENCE, endpoints, quorate
+from support.addresses import WAITING, expect_one_cluster, set_flag
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.cluster import can_write
+from support.fleet import NEVER, Fleet, SecretFleet, healing, new_token, wait_for, wait_for_log, wipe
+from support.lost_quorum import status, wait_for_status
+from support.operating import PATIENCE, endpoints, quorate
 
 HEALTHY = "The cluster is healthy"
 

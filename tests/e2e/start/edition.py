@@ -7,12 +7,12 @@ import re
 import shutil
 import subprocess
 
-import gateway
-from checking import check, eventually, expect, expect_equal
-from checks_package import build_packages, unpack_image
-from cluster import free_port
-from edition import READY, call_as, enable_users, launchers, succeed, wait_for_line
-from programs import v3_directory
+from support import gateway
+from support.checking import check, eventually, expect, expect_equal
+from support.cluster import free_port
+from support.edition import READY, call_as, enable_users, launchers, succeed, wait_for_line
+from support.packages import build_packages, unpack_image
+from support.programs import v3_directory
 
 CONNECTED = "established TCP streaming connection with remote peer"
 REMOVED = "the member has been permanently removed from the cluster"

@@ -1,4 +1,4 @@
-"""Starts etcd and Quorate with each set-up of `setups.py`, and compares the outcomes.
+"""Starts etcd and Quorate with each set-up of `support/setups.py`, and compares the outcomes.
 
 The variable SETUPS selects set-ups by a regular expression. ETCD_V3_DIR is the directory of etcd 3.7.
 """
@@ -16,12 +16,12 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from checking import CheckFailed, check, eventually, expect, expect_equal
-from cluster import START_TIMEOUT, Member, free_port
-from pki import FORMS, NO_KEY_IDS, Pki
-from setups import CLIENT, REFUSED, SETUPS, Setup
+from support.checking import CheckFailed, check, eventually, expect, expect_equal
+from support.cluster import START_TIMEOUT, Member, free_port
+from support.pki import FORMS, NO_KEY_IDS, Pki
+from support.setups import CLIENT, REFUSED, SETUPS, Setup
 
-REFUSALS = pathlib.Path(__file__).resolve().parents[2] / "deploy/configure.md"
+REFUSALS = pathlib.Path(__file__).resolve().parents[3] / "deploy/configure.md"
 AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 PORTS_LOCK = threading.Lock()
 

@@ -10,19 +10,18 @@ import socket
 import threading
 import time
 
-import gateway
-import programs
-from checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
-from checks_members import Relay
-from checks_shares import limited
-from checks_takeover import etcd_cluster, everything, go_back, leader, peer_url, roster, start_etcd, swap, wait_for_log
-from cluster import ROOT, free_port, request
-from control_plane import CONFIG_MAPS, ControlPlane
-from disks import FaultyDisk, give_own_disk
-from gateway import b64, call
-from manual import blocks, expect_printed
-from operating import PATIENCE, Client, prefix_range, put_op, quorate, shell_settings
-from programs import etcdctl, v3_directory
+from support import gateway, programs
+from support.checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
+from support.cluster import ROOT, free_port, request
+from support.control_plane import CONFIG_MAPS, ControlPlane
+from support.disks import FaultyDisk, give_own_disk
+from support.gateway import b64, call
+from support.links import Relay
+from support.manual import blocks, expect_printed
+from support.memory import limited
+from support.operating import PATIENCE, Client, prefix_range, put_op, quorate, shell_settings
+from support.programs import etcdctl, v3_directory
+from support.takeover import etcd_cluster, everything, go_back, leader, peer_url, roster, start_etcd, swap, wait_for_log
 
 
 def rehearse(ctx, member, *flags):

@@ -2,16 +2,15 @@
 
 import socket
 
-import gateway
-from checking import BRIDGE, check, expect_equal
-from checks_addresses import use_name_server
-from cluster import ROOT, free_port
-from edition import TOKEN, launchers, service_with_token
-from fleet import Fleet, new_token, plain_service, wait_for, wait_for_log, wait_for_reserve
-from hosts import Hosts
-from name_server import A, NameServer
-from operating import PATIENCE, Client, endpoints, quorate
-from programs import start, v3_directory
+from support import gateway
+from support.checking import BRIDGE, check, expect_equal
+from support.cluster import ROOT, free_port
+from support.edition import TOKEN, launchers, service_with_token
+from support.fleet import Fleet, new_token, plain_service, wait_for, wait_for_log, wait_for_reserve
+from support.hosts import Hosts
+from support.name_server import A, NameServer, use_name_server
+from support.operating import PATIENCE, Client, endpoints, quorate
+from support.programs import start, v3_directory
 
 
 def outlive_founder(ctx, discovery, registrations):

@@ -1,10 +1,10 @@
 """A list with a secret founds one cluster, and a restore leads to one cluster that heals itself."""
 
-from checking import check, expect, expect_equal
-from checks_secret import AWAITS_LIST, FILE, KEY, ListFleet, expect_no_cluster, wait_with_restarts
-from cluster import free_port
-from fleet import NEVER, Fleet, secret_file, wait_for, wait_for_log, wipe
-from operating import PATIENCE, endpoints, quorate
+from support.checking import check, expect, expect_equal
+from support.cluster import free_port
+from support.cluster_secret import AWAITS_LIST, FILE, KEY, ListFleet, expect_no_cluster, wait_with_restarts
+from support.fleet import NEVER, Fleet, secret_file, wait_for, wait_for_log, wipe
+from support.operating import PATIENCE, endpoints, quorate
 
 EXISTING = ["-initial-cluster-state", "existing"]
 

@@ -5,13 +5,13 @@ import re
 import shutil
 import socket
 
-from checking import FLEET, check, expect, expect_equal
-from edition import enable_users, launchers
-from fleet import new_token, plain_service, secret_file, wait_for, wait_for_log
-from hosts import Hosts
-from name_server import NameServer
+from support.checking import FLEET, check, expect, expect_equal
+from support.edition import enable_users, launchers
+from support.fleet import new_token, plain_service, secret_file, wait_for, wait_for_log
+from support.hosts import Hosts
+from support.name_server import NameServer
 
-CONTAINERS = pathlib.Path(__file__).resolve().parents[2] / "deploy/containers"
+CONTAINERS = pathlib.Path(__file__).resolve().parents[3] / "deploy/containers"
 SILENT = "10.77.0.253"
 # The C library prefers the address that shares the longest prefix with its own. No host has this one, and it comes first.
 DEAD = "10.77.0.4"

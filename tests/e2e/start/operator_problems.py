@@ -6,9 +6,9 @@ import re
 import signal
 import subprocess
 
-from checking import check, eventually, expect, expect_equal
+from support.checking import check, eventually, expect, expect_equal
 
-LOCAL_CLUSTER = pathlib.Path(__file__).resolve().parents[2] / "deploy/local-cluster.sh"
+LOCAL_CLUSTER = pathlib.Path(__file__).resolve().parents[3] / "deploy/local-cluster.sh"
 
 
 @check("operator-start")

@@ -9,8 +9,8 @@ import shutil
 import socket
 import tempfile
 
-from checking import BOTH, check, eventually, expect, expect_equal
-from cluster import free_port
+from support.checking import BOTH, check, eventually, expect, expect_equal
+from support.cluster import free_port
 
 
 @check("refuses-unknown-flag")

@@ -1,10 +1,10 @@
 """etcd's v3 discovery, with etcd 3.7 and with Quorate as the service."""
 
-import gateway
-from checking import check, eventually, expect
-from cluster import free_port
-from edition import READY, TOKEN, call_as, enable_users, launchers, service_with_token, wait_for_line
-from programs import v3_directory
+from support import gateway
+from support.checking import check, eventually, expect
+from support.cluster import free_port
+from support.edition import READY, TOKEN, call_as, enable_users, launchers, service_with_token, wait_for_line
+from support.programs import v3_directory
 
 
 def founder(ctx, name, endpoints, *flags, token=TOKEN):

@@ -3,15 +3,14 @@
 import json
 import shutil
 
-import gateway
-from checking import BRIDGE, check, expect, expect_equal
-from checks_recover import named_survivor, recover, status, wait_for_status
-from cluster import free_port
-from edition import TOKEN
-from fleet import NEVER, Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
-from replacements import SlowLinks
-
-WAITING = "discovery: waiting for"
+from support import gateway
+from support.addresses import WAITING, expect_one_cluster, right_address, set_flag
+from support.checking import BRIDGE, check, expect, expect_equal
+from support.cluster import free_port
+from support.edition import TOKEN
+from support.fleet import NEVER, Fleet, LoopbackFleet, SecretFleet, new_token, plain_service, wait_for, wait_for_log
+from support.links import SlowLinks
+from support.lost_quorum import named_survivor, recover, status, wait_for_status
 
 
 def fleets(ctx):
@@ -24,20 +23,11 @@ def fleets(ctx):
         fleet.hosts.remove()
 
 
-def set_flag(machine, flag, value):
-    machine.argv[machine.argv.index(flag) + 1] = value
-    return machine
-
-
 def second_address(fleet, machine):
     """Adds an address to a machine, to which no other machine has a route."""
     address = f"10.99.0.{100 + fleet.number(machine)}"
     fleet.hosts.ip(*machine.prefix[1:], "ip", "addr", "add", f"{address}/32", "dev", "eth0")
     return f"{address}:{fleet.PEER_PORT}"
-
-
-def right_address(machine):
-    return f"{machine.host}:{machine.peer_port}"
 
 
 def move_to_another_port(machine):
@@ -52,20 +42,6 @@ def correct(machines):
         machine.stop()
     for machine in machines:
         set_flag(machine, "-peer-addr", right_address(machine)).start()
-
-
-def expect_one_cluster(fleet, machines):
-    """All of them vote, and the cluster lists each one at the address that it has now."""
-    fleet.ctx.wait_healthy(machines, 60)
-    fleet.wait_for_voters(among=machines)
-    urls = {machine.name: [f"http://{right_address(machine)}"] for machine in machines}
-
-    def listed():
-        return {entry["name"]: entry["peerURLs"] for entry in fleet.listed() if entry["name"] in urls}
-
-    wait_for(lambda: listed() == urls, f"the peer URLs are {urls}")
-    fleet.write("/formed")
-    fleet.expect_keys(["/formed"], machines)
 
 
 def start_with_wrong_addresses(fleet, wrong):

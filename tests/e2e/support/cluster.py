@@ -19,8 +19,8 @@ import urllib.request
 from collections import deque
 from dataclasses import dataclass, field
 
-from checking import CheckFailed, eventually, expect, expect_equal
-from threads import thread_states
+from support.checking import CheckFailed, eventually, expect, expect_equal
+from support.threads import thread_states
 
 START_TIMEOUT = 30.0
 # In seconds; longer than a leader election with default settings.

@@ -9,9 +9,9 @@ import threading
 import time
 import urllib.parse
 
-from checking import eventually, expect, expect_equal
-from cluster import free_port
-from programs import start
+from support.checking import eventually, expect, expect_equal
+from support.cluster import free_port
+from support.programs import start
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 NETWORK_ERRORS = (OSError, http.client.HTTPException)

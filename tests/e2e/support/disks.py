@@ -8,7 +8,7 @@ import errno
 import os
 import subprocess
 
-from checking import expect, expect_equal
+from support.checking import expect, expect_equal
 
 MIB = 1 << 20
 DISK_MIB = 64

@@ -6,10 +6,10 @@ import itertools
 import threading
 import time
 
-from checking import CheckFailed, expect
-from fleet import wait_for
-from operating import PATIENCE, Client
-from programs import etcdctl_command, start, v3_directory
+from support.checking import CheckFailed, expect
+from support.fleet import wait_for
+from support.operating import PATIENCE, Client
+from support.programs import etcdctl_command, start, v3_directory
 
 PREFIX = "/machines/"
 # In seconds. After a voter was killed, a new machine waits for the vote delay.

@@ -2,9 +2,9 @@
 
 import json
 
-import gateway
-from checking import eventually, expect_equal
-from cluster import request
+from support import gateway
+from support.checking import eventually, expect_equal
+from support.cluster import request
 
 READY = "ready to serve client requests"
 # For etcd's v3 discovery.

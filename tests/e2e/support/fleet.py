@@ -4,12 +4,12 @@ import contextlib
 import json
 import shutil
 
-import gateway
-from checking import CheckFailed, eventually, expect, expect_equal
-from cluster import can_write, request
-from hosts import Hosts
-from operating import PATIENCE, endpoints, metric, quorate
-from programs import write
+from support import gateway
+from support.checking import CheckFailed, eventually, expect, expect_equal
+from support.cluster import can_write, request
+from support.hosts import Hosts
+from support.operating import PATIENCE, endpoints, metric, quorate
+from support.programs import write
 
 # In seconds. It is the shortest delay that counts with the default election timeout.
 VOTE_DELAY = 2

@@ -3,8 +3,8 @@
 import base64
 import json
 
-from checking import expect_equal
-from cluster import REQUEST_TIMEOUT, request
+from support.checking import expect_equal
+from support.cluster import REQUEST_TIMEOUT, request
 
 
 def b64(text):

@@ -10,7 +10,7 @@ import subprocess
 import threading
 import time
 
-from checking import expect
+from support.checking import expect
 
 # From linux/if_tun.h.
 TUNSETIFF, IFF_TAP, IFF_NO_PI = 0x400454CA, 0x0002, 0x1000

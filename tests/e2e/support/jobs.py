@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from checking import ALONE, QUIET
+from support.checking import ALONE, QUIET
 
 
 @dataclass

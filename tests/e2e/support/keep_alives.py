@@ -5,8 +5,8 @@ import json
 import socket
 import time
 
-from checking import expect_equal
-from websocket import WebSocket
+from support.checking import expect_equal
+from support.websocket import WebSocket
 
 
 def grant_many(member, leases, ttl):

@@ -7,9 +7,10 @@ import shutil
 import ssl
 
 import yaml
-from checking import eventually, expect_equal
-from cluster import START_TIMEOUT, Member, free_port, request, use_tls
-from programs import etcdctl, etcdctl_command
+
+from support.checking import eventually, expect_equal
+from support.cluster import START_TIMEOUT, Member, free_port, request, use_tls
+from support.programs import etcdctl, etcdctl_command
 
 # kubeadm refuses a loopback address for a node. It runs without a network, and its output gets HOST in place of NODE.
 NODE, HOST = "192.0.2.1", "127.0.0.2"

@@ -9,7 +9,7 @@ import signal
 import socket
 import subprocess
 
-from checking import eventually
+from support.checking import eventually
 
 LOCKS = ("v2 lock", "ctl lock")
 COMMANDS = (*LOCKS, "v2 elect")
@@ -105,3 +105,29 @@ def locked(ctx, member, command, name, *flags, script="echo running; read line",
 def output_as_holder(program):
     """What a program from `programs.start` has printed, without the notice that it waits."""
     return re.sub(r"waiting for .*\n?", "", program.output())
+
+
+class Tool:
+    """Starts `etcdctl`, and kills it after the check."""
+
+    def __init__(self, ctx, members):
+        self.ctx = ctx
+        self.argv = [ctx.programs["etcdctl"], "--endpoints", ",".join(member.url for member in members)]
+        self.env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")} | ctx.client_settings
+
+    def start(self, *arguments):
+        process = subprocess.Popen(
+            [*self.argv, *map(str, arguments)],
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        self.ctx.cleanups.append(process.kill)
+        return process
+
+    def run(self, *arguments):
+        process = self.start(*arguments)
+        output, errors = process.communicate(timeout=20)
+        return process.returncode, output, errors

@@ -1,12 +1,4 @@
-#!/usr/bin/env python3
-"""Three back ends announce themselves, and nginx, HAProxy, Prometheus and dig find them, with the settings of deploy/services.md.
-
-    tests/e2e/lookups.py --quorate target/release/quorate
-
-First a back end crashes, one hangs, and the machine of one dies. Then the cluster loses its quorum for two minutes, and all its
-members are replaced and restarted. Fails if a sick back end gets traffic for too long, or if a request fails while all are
-healthy. Needs root, and the environment of run.py.
-"""
+"""Proxies and DNS find back ends while back ends and members fail. `long/lookups.py` describes the scenario."""
 
 import contextlib
 import functools
@@ -19,13 +11,12 @@ import threading
 import time
 from dataclasses import dataclass
 
-import standalone
-from checking import expect, expect_equal
-from cluster import free_port
-from fleet import Fleet, secret_file, wait_for
-from manual import blocks, expect_printed
-from operating import PATIENCE
-from programs import find, start, write
+from support.checking import expect, expect_equal
+from support.cluster import free_port
+from support.fleet import Fleet, secret_file, wait_for
+from support.manual import blocks, expect_printed
+from support.operating import PATIENCE
+from support.programs import find, start, write
 
 NUMBERS = (1, 2, 3)
 # For how many seconds a back end may get traffic after each fault.
@@ -300,16 +291,3 @@ def run(ctx, outage, is_strict):
     expect_equal(traffic.astray(began, NUMBERS), [], "the failed requests until the end")
     expect(all(program.alive for program in (consumers.dns, consumers.follow, second.announcer, third.announcer)), "a command has ended")
     return f"traffic ended {', '.join(summary)}; none of {len(traffic.since(began))} later requests failed"
-
-
-def main():
-    parser = standalone.parser(__doc__)
-    parser.add_argument("--outage", metavar="SECONDS", type=int, default=120, help="the time without a quorum (default: %(default)s)")
-    parser.add_argument("--secure", action="store_true", help="use TLS and users")
-    arguments = parser.parse_args()
-    with standalone.context(arguments, tls=arguments.secure, users=arguments.secure) as ctx:
-        print(run(ctx, arguments.outage, is_strict=True))
-
-
-if __name__ == "__main__":
-    main()

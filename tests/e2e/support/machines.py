@@ -8,7 +8,7 @@ import os
 import pathlib
 import subprocess
 
-from checking import eventually, expect, expect_equal
+from support.checking import eventually, expect, expect_equal
 
 BOOT = """
 set -e

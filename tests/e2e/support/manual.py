@@ -5,10 +5,15 @@ import re
 import shlex
 import textwrap
 
-from checking import expect
+from support.checking import expect
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 MANUAL = "\n".join(page.read_text() for page in [*sorted(ROOT.glob("deploy/*.md")), ROOT / "src/frontend/v3/README.md"])
+# The manual adds n4 through v3. This is the same through v2.
+ADD_THROUGH_V2 = "quorate v2 member add n4 http://10.0.0.4:7001"
+ADDRESSES_FOR_V2 = "ETCD_ADDR=10.0.0.4:4001\nETCD_PEER_ADDR=10.0.0.4:7001\n"
+# What differs from run to run: times, IDs and names of temporary files, versions, round trips, and sizes with a unit.
+VARYING = r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{8,16}\b|(?<![\d.])\d+\.\d+\.\d+(?![\d.])|\b[\d.]+ (?:ms|[KMGT]iB)\b|(?<=quorate-undo-)\w{6}"
 
 
 def blocks(heading):
@@ -34,3 +39,14 @@ def expect_printed(heading, printed):
     section = re.search(rf"^#+ {heading}\n(.*?)(?:^#|\Z)", MANUAL, re.MULTILINE | re.DOTALL)[1]
     shown = re.search(r"^```text\n(.*?)^```", section, re.MULTILINE | re.DOTALL)[1]
     expect(masked(shown) in masked(printed), f"the section {heading!r} shows {shown!r}, but the output is {printed!r}")
+
+
+def steps(text):
+    """The commands that follow a prompt, each with the output that the page shows."""
+    return re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
+
+
+def is_shown(printed, shown):
+    """Compares two outputs, except for the width of columns and what varies. On the page, `...` stands for any text."""
+    printed, shown = (" ".join(re.sub(VARYING, "*", text).split()) for text in (printed, shown))
+    return re.fullmatch(".*".join(map(re.escape, shown.split("..."))), printed)

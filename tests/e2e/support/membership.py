@@ -1,6 +1,10 @@
-"""Lists and removes members as an operator does."""
+"""Lists, adds, wipes and removes members as an operator does."""
 
-from checking import eventually, expect, expect_equal
+import shutil
+
+from support.checking import eventually, expect, expect_equal
+from support.cluster import free_port
+from support.writers import SMALL_LOGS
 
 
 def listed(ctx, member):
@@ -40,3 +44,39 @@ def expect_ends_as_removed(member):
 def followers(ctx, members):
     leader = ctx.leader(members)
     return [member for member in members if member is not leader]
+
+
+def add(ctx, running, name, extra=SMALL_LOGS, program="etcdctl", relay=None):
+    """Adds a member with etcdctl. Returns the member, which is not started, with the settings that etcdctl has printed.
+
+    If there is a `relay`, the other members connect to the new one through it.
+    """
+    ports = (free_port(), free_port())
+    address = f"127.0.0.1:{ports[1]}"
+    if relay:
+        relay.serve(address)
+        address = relay.address
+    done = etcdctl(ctx, running, "member", "add", name, f"http://{address}", program=program)
+    expect_equal(done.returncode, 0, f"etcdctl member add {name}: {done.stdout}{done.stderr}")
+    settings = dict(line.split("=", 1) for line in done.stdout.splitlines() if line.startswith("ETCD_"))
+    settings = {key: value.strip('"') for key, value in settings.items()}
+    expect_equal(settings["ETCD_INITIAL_CLUSTER_STATE"], "existing", "the setting that etcdctl prints")
+    return ctx.member(
+        name, "--listen-client-urls", "http://{client}", "--advertise-client-urls", "http://{client}",
+        "--listen-peer-urls", "http://{peer}", "--initial-advertise-peer-urls", f"http://{address}", *extra,
+        ports=ports, env=settings,
+    )  # fmt: skip
+
+
+def join(ctx, running, name, **options):
+    """Adds and starts a member, and waits until it has a vote."""
+    member = add(ctx, running, name, **options).start()
+    # A new member is healthy when it has its vote.
+    ctx.wait_healthy([member])
+    return member
+
+
+def wipe(ctx, member):
+    member.kill()
+    shutil.rmtree(member.data)
+    ctx.wait_healthy([member.start()])

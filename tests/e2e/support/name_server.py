@@ -1,5 +1,7 @@
 """A name server with the SRV and A records of a cluster."""
 
+import pathlib
+import shutil
 import socket
 import struct
 import threading
@@ -55,3 +57,11 @@ class NameServer:
         # The name of each record is a pointer to the name in the question.
         records = b"".join(struct.pack(">HHHIH", 0xC00C, kind, IN, 60, len(data)) + data for data in found)
         return query[:2] + struct.pack(">HHHHH", flags, 1, len(found), 0, 0) + query[12 : at + 5] + records
+
+
+def use_name_server(ctx, namespace, address):
+    # `ip netns exec` uses this file instead of /etc/resolv.conf.
+    settings = pathlib.Path("/etc/netns") / namespace
+    ctx.cleanups.append(lambda: shutil.rmtree(settings, ignore_errors=True))
+    settings.mkdir(parents=True)
+    (settings / "resolv.conf").write_text(f"nameserver {address}\nsearch example\n")

@@ -12,10 +12,10 @@ import select
 import subprocess
 import time
 
-import programs
-from checking import eventually, expect, expect_equal
-from cluster import ROOT, connect, credentials, free_port, request
-from gateway import b64
+from support import programs
+from support.checking import eventually, expect, expect_equal
+from support.cluster import ROOT, connect, credentials, free_port, request
+from support.gateway import b64
 
 # In seconds. Only a failed check waits this long.
 PATIENCE = 90
@@ -219,3 +219,9 @@ class Archiver:
         self.process.resume()
         self.catch_up()
         return lost
+
+
+def shell(ctx, commands, env=None):
+    done = ctx.run("bash", "-ec", f"cd {ctx.dir}\n{commands}", env=shell_settings(ctx) | (env or {}), timeout=PATIENCE)
+    expect_equal(done.returncode, 0, f"exit code of {commands!r}: {done.stderr[-1000:]}")
+    return done.stderr

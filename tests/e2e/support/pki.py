@@ -6,7 +6,7 @@ import os
 import subprocess
 from dataclasses import dataclass
 
-from checking import expect
+from support.checking import expect
 
 P256 = "EC -pkeyopt ec_paramgen_curve:P-256"
 P521 = "EC -pkeyopt ec_paramgen_curve:P-521"

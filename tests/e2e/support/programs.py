@@ -4,8 +4,8 @@ import os
 import pathlib
 import shutil
 
-from checking import expect
-from cluster import Member
+from support.checking import expect
+from support.cluster import Member
 
 
 def v3_directory():

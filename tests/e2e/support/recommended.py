@@ -6,11 +6,11 @@ import os
 import socket
 import threading
 
-from checking import expect, expect_equal
-from cluster import Context, free_port
-from fleet import SecretFleet
-from hosts import Hosts
-from operating import PATIENCE, shell_settings
+from support.checking import expect, expect_equal
+from support.cluster import Context, free_port
+from support.fleet import SecretFleet
+from support.hosts import Hosts
+from support.operating import PATIENCE, shell_settings
 
 CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)

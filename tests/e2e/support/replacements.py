@@ -1,70 +1,21 @@
-#!/usr/bin/env python3
-"""One machine after the other is replaced, while the services of all machines announce themselves. Nobody runs a command.
+"""Replaces one machine after the other. `long/replacements.py` describes the scenario."""
 
-    tests/e2e/replacements.py --quorate target/release/quorate
-
-Each machine has a daemon with the settings of deploy/systemd/cloud-config.yaml and short delays. Beside it, one service repeats
-`etcdctl set --ttl`, one keeps a v3 lease alive, and one watches all announcements. Every second daemon ends with SIGKILL.
-Fails if an announcement of a running machine disappears, or if the voters do not become complete again. Needs the
-environment of run.py.
-"""
-
-import asyncio
-import contextlib
 import pathlib
 import re
 import statistics
-import threading
 import time
 
-import standalone
-from checking import expect, expect_equal
-from cluster import free_port
-from driver import Driver, Services
-from fleet import VOTE_DELAY, Fleet, names, secret_file
-from operating import PATIENCE
+from support.checking import expect, expect_equal
+from support.cluster import free_port
+from support.driver import Driver, Services
+from support.fleet import VOTE_DELAY, Fleet, names, secret_file
+from support.links import SlowLinks
+from support.operating import PATIENCE
 
-CLOUD_CONFIG = pathlib.Path(__file__).resolve().parents[2] / "deploy/systemd/cloud-config.yaml"
+CLOUD_CONFIG = pathlib.Path(__file__).resolve().parents[3] / "deploy/systemd/cloud-config.yaml"
 # In seconds. The lease of the Go client has the same.
 TTL = 5
 REMOVE_DELAY = 10
-
-
-class SlowLinks:
-    """Proxies that delay each direction by half of a round trip. Unlike `checks_members.Relay`, they keep the throughput."""
-
-    def __init__(self, round_trip):
-        self.delay, self.loop = round_trip / 2, asyncio.new_event_loop()
-        # The loop refers only weakly to its tasks.
-        self.tasks = set()
-        threading.Thread(target=self.loop.run_forever, daemon=True).start()
-
-    def add(self, target):
-        """Returns a port that leads to the port `target`."""
-        port = free_port()
-        server = asyncio.start_server(lambda reader, writer: self.connect(reader, writer, target), "127.0.0.1", port)
-        asyncio.run_coroutine_threadsafe(server, self.loop).result()
-        return port
-
-    async def connect(self, reader, writer, target):
-        self.tasks.add(asyncio.current_task())
-        asyncio.current_task().add_done_callback(self.tasks.discard)
-        try:
-            from_target, to_target = await asyncio.open_connection("127.0.0.1", target)
-        except OSError:
-            writer.close()
-            return
-        await asyncio.gather(self.carry(reader, to_target), self.carry(from_target, writer))
-
-    async def carry(self, reader, writer):
-        def deliver(data):
-            if not writer.is_closing():
-                writer.write(data)
-
-        with contextlib.suppress(OSError):
-            while data := await reader.read(1 << 16):
-                self.loop.call_later(self.delay, deliver, data)
-        self.loop.call_later(self.delay, writer.close)
 
 
 class CloudFleet(Fleet):
@@ -132,17 +83,3 @@ def run(ctx, count, machines=5, round_trip=0, ttl=TTL, report=lambda line: None)
     expect_equal(len(fleet.running), machines, "the number of running machines")
     times = [f"{statistics.median(t):.1f} s (at most {max(t):.1f}) after {how} ({len(t)} voters)" for how, t in healed.items() if t]
     return f"{count} replacements; the voters were complete in {' and '.join(times)}; {describe_calls(everything)}"
-
-
-def main():
-    parser = standalone.parser(__doc__)
-    parser.add_argument("--count", metavar="N", type=int, default=50, help="the number of replacements (default: %(default)s)")
-    parser.add_argument("--secure", action="store_true", help="use TLS and users")
-    parser.add_argument("--round-trip", metavar="MS", type=int, default=0, help="delay the links between the members")
-    arguments = parser.parse_args()
-    with standalone.context(arguments, tls=arguments.secure, users=arguments.secure) as ctx:
-        print(run(ctx, arguments.count, round_trip=arguments.round_trip / 1000, report=print))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""The set-ups that `checks_setups.py` starts with etcd and with Quorate.
+"""The set-ups that `start/etcd_setups.py` starts with etcd and with Quorate.
 
 Each member runs in its own directory, with a copy of the certificates, and with the data directory `data`.
 """
@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from pki import FORMS, SERIALS
+from support.pki import FORMS, SERIALS
 
 REFUSED = "does not start"
 

@@ -1,4 +1,4 @@
-"""The clients of `soak.py`. Each is a thread that counts its errors."""
+"""The clients of `long/soak.py`. Each is a thread that counts its errors."""
 
 import collections
 import contextlib
@@ -12,8 +12,9 @@ import time
 import urllib.parse
 
 import grpc
-from cluster import request
 from etcd3 import etcdrpc as rpc
+
+from support.cluster import request
 
 # A client opens a new connection after this number of requests or events.
 PER_CONNECTION = 100

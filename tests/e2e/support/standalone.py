@@ -8,10 +8,9 @@ import signal
 import sys
 import tempfile
 
-from checking import CheckFailed
-from cluster import Context, use_ports, use_tls, use_users
-
-from tls import Certificates
+from support.checking import CheckFailed
+from support.cluster import Context, use_ports, use_tls, use_users
+from support.tls import Certificates
 
 
 def parser(description):

@@ -6,7 +6,7 @@ import os
 import pathlib
 import platform
 
-from checking import eventually, expect
+from support.checking import eventually, expect
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 # The option `__WALL` of waitpid(2).

@@ -4,10 +4,10 @@ import pathlib
 import re
 import sys
 
-from checking import eventually, expect
-from programs import start, v3_directory
+from support.checking import eventually, expect
+from support.programs import start, v3_directory
 
-SOURCES = pathlib.Path(__file__).resolve().parents[1] / "clients/v3"
+SOURCES = pathlib.Path(__file__).resolve().parents[2] / "clients/v3"
 COUNTER = "/app/counter"
 
 

@@ -6,8 +6,8 @@ import queue
 import threading
 import time
 
-from checking import CheckFailed, expect
-from cluster import client_headers, connect
+from support.checking import CheckFailed, expect
+from support.cluster import client_headers, connect
 
 
 class Waiter(threading.Thread):

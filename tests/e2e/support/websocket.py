@@ -4,8 +4,8 @@ import json
 import socket
 import struct
 
-from checking import expect_equal
-from cluster import REQUEST_TIMEOUT
+from support.checking import expect_equal
+from support.cluster import REQUEST_TIMEOUT
 
 CONTINUATION, TEXT, CLOSE, PING, PONG = 0, 1, 8, 9, 10
 

@@ -96,7 +96,7 @@ func run() error {
 		}
 	}
 	library := filepath.Join(dir, "faulty_disk.so")
-	if err := execute("cc", "-shared", "-fPIC", "-O1", "-o", library, "../e2e/faulty_disk.c", "-ldl"); err != nil {
+	if err := execute("cc", "-shared", "-fPIC", "-O1", "-o", library, "../e2e/support/faulty_disk.c", "-ldl"); err != nil {
 		return err
 	}
 	// With etcd's 200 ms, most requests fail on a busy machine. It must stay below the duration of a fault.

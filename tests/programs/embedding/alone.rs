@@ -18,7 +18,7 @@ fn in_own_process(test: &str) -> Option<PathBuf> {
     }
     let dir = tempfile::tempdir().unwrap();
     let (source, library) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/faulty_disk.c"), dir.path().join("disk.so"));
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/support/faulty_disk.c"), dir.path().join("disk.so"));
     assert!(
         Command::new("cc")
             .args(["-shared", "-fPIC", source, "-ldl", "-o"])

@@ -1,0 +1,1 @@
+"""What several files of checks share. No module of this package registers a check."""
