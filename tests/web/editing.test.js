@@ -138,6 +138,18 @@ test("the user can change or remove the TTL, and an untouched key is not written
   }
 });
 
+test("typing the TTL that the dialog shows sets it again", async () => {
+  await set("/again", "old", 600);
+  await openDialog("/again");
+  const shown = await page.getByLabel("Time to live").inputValue();
+  await until(async () => (await get("/again")).ttl < shown - 1);
+  const { expiration } = await get("/again");
+  await page.getByLabel("Time to live").fill(shown);
+  await save();
+  const gained = Date.parse((await get("/again")).expiration) - Date.parse(expiration);
+  assert(gained > 500, `${gained} ms`);
+});
+
 test("the value has the focus as soon as it appears, so it cannot take it from another field later", async () => {
   await set("/focus", "old");
   await page.evaluate(() => {
@@ -276,6 +288,7 @@ test("a save that waits for a quorum ends when the quorum is back", async () => 
   await press("Save");
   try {
     await page.getByText("The cluster has not confirmed the change").waitFor();
+    assert.equal(await page.getByText("Nothing was saved").count(), 0);
   } finally {
     for (const { process } of others) process.kill("SIGCONT");
   }

@@ -4,8 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { openForTest, startBrowser } from "./browser.js";
-import { Cluster, keepWriting } from "./cluster.js";
+import { Cluster, keepWriting, until } from "./cluster.js";
 
 let browser, cluster, stopWriting;
 
@@ -123,6 +124,54 @@ test("the filter of the events keeps its letters and its rows", async (context) 
   assert.deepEqual(await page.locator("td.preview").allTextContents(), ["second", "first"]);
 });
 
+test("the events show the changes of hidden keys and of keys that only v3 sees, or say that they lack them", async (context) => {
+  await set("/app/_cfg", "old");
+  await set("/app/cfg", "visible");
+  const page = await open(context, "events/cfg");
+  await page.getByRole("cell", { name: "visible" }).waitFor();
+  await page.getByText("They lack hidden keys").waitFor();
+  // No event would ever replace this one.
+  assert.equal(await page.getByRole("cell", { name: "old" }).count(), 0);
+
+  const changes = page.locator(".changes tbody tr");
+  await page.getByLabel("Filter by key").fill("/app/_cfg");
+  await changes.filter({ hasText: "create" }).waitFor();
+  await set("/app/_cfg", "new");
+  await changes.filter({ hasText: "update" }).waitFor();
+  await page.getByLabel("Filter by key").fill("config");
+  await putAll(["config/db"]);
+  await changes.filter({ hasText: "config/db" }).waitFor();
+});
+
+test("the events say when the page has missed some", async (context) => {
+  const page = await open(context, "events");
+  await page.getByRole("link", { name: "/busy" }).first().waitFor();
+  const { index } = await cluster.keys("GET", "/absent");
+  // The member answers so if its history has dropped the next event while the page was hidden.
+  await page.route(/wait=true/, (route) => route.fulfill({ status: 400, json: { errorCode: 401, index } }), { times: 1 });
+  // A hidden page ends its watch when it next reads the status.
+  await until(async () => {
+    for (const value of [true, false]) {
+      await page.evaluate((value) => {
+        Object.defineProperty(document, "hidden", { value, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"));
+      }, value);
+      await sleep(1500);
+    }
+    return page.getByText("The page has missed events").isVisible();
+  });
+  await page.getByRole("link", { name: "/busy" }).first().waitFor();
+});
+
+test("on a phone, the keys and values of the events are in view", async (context) => {
+  const page = await open(context, "events/phone", { viewport: { width: 360, height: 740 } });
+  await page.getByText("Events appear here").waitFor();
+  await set(`/phone/${"k".repeat(100)}`, "v".repeat(300));
+  await page.locator("td.preview").waitFor();
+  const edges = await page.locator(".events td").evaluateAll((cells) => cells.map((cell) => cell.getBoundingClientRect().right));
+  assert(Math.max(...edges) <= 360, `${edges}`);
+});
+
 test("a long key leaves room for the other columns, and a key that becomes permanent is not removed", async (context) => {
   await set(`/services/long/${"k".repeat(400)}`, "10.0.0.1:80", 600);
   await set("/kept", "v", 600);
@@ -205,7 +254,10 @@ test("without a leader, the page shows the keys of its member, says that they ma
   await late.locator("[data-key='/outage/key']").waitFor();
   await late.getByText("The page may show old keys.").waitFor();
 
-  await page.getByRole("dialog").getByRole("alert").waitFor();
+  const refusal = await page.getByRole("dialog").getByRole("alert").textContent();
+  assert.match(refusal, /Nothing was saved/);
+  assert.doesNotMatch(refusal, /Raft Internal Error/);
+  context.diagnostic(refusal);
   await Promise.all(lost.map((member) => cluster.restart(member)));
   await late.getByText("The page may show old keys.").waitFor({ state: "detached" });
   assert.equal((await cluster.keys("GET", "/outage/key")).node.value, "old");

@@ -109,8 +109,11 @@ test("the page shows nothing without a login, and everything to root", async (co
   await page.getByRole("navigation").getByRole("link", { name: "Cluster" }).click();
   await page.getByRole("heading", { name: "All 3 members are healthy" }).waitFor();
 
+  await page.goBack();
+  await page.getByRole("article").getByText("secret").waitFor();
   await page.getByRole("button", { name: "Log out root" }).click();
   await page.getByRole("heading", { name: "Log in" }).waitFor();
+  assert.equal(new URL(page.url()).hash, "#/keys");
 });
 
 test("a user with few rights starts in a directory that they may read", async (context) => {
@@ -147,7 +150,8 @@ test("each directory has its own memory, and a refusal ends with its cause", asy
   await page.locator("[data-instance='/services/web/1']").waitFor();
   await page.getByRole("button", { name: "/app/" }).click();
   await page.locator("[data-key='/app/lock']").getByText("running").waitFor();
-  assert.equal(await page.getByText(/removed|no right|^\/services\/web\/1$/).count(), 0);
+  assert.equal(await page.getByText(/removed|gone$|no right/).count(), 0);
+  await page.locator("[data-instance='/services/web/1']").waitFor();
 
   await visit(page, "Keys");
   await page.getByLabel("Go to a key").fill("/services/web/1");
@@ -163,6 +167,38 @@ test("each directory has its own memory, and a refusal ends with its cause", asy
   await page.getByRole("treeitem").filter({ hasText: "secret" }).waitFor();
   assert.equal(await page.getByText("no right").count(), 0);
 });
+
+test("the summary has all services that the user may read, and no others", async (context) => {
+  const user = await addUser(cluster, "team", "/team/api/*", "/team/web/*", "/team/job-*");
+  const set = (key, value = "10.0.0.1:80", ttl = 600) => cluster.keys("PUT", key, { value, ttl }, AS_ROOT);
+  // A list of v3 cuts this value, and has fewer keys on a page than `api` has.
+  await set("/team/job-a/1", JSON.stringify({ text: "x".repeat(200), host: "10.0.0.1", port: 80 }));
+  await Promise.all(Array.from({ length: 60 }, (_, at) => set(`/team/api/${at}`)));
+  for (const key of ["/team/web/1", "/team/job-b", "/team/db/1"]) await set(key);
+  const page = await open(context, "services/team");
+  await logIn(page, user);
+  const summary = (level, text) => page.locator(`main [role=status] .state.${level}`).getByText(text, { exact: true }).waitFor();
+  await summary("good", "4 services that team may read: 63 up");
+  await set("/team/web/1", "10.0.0.1:80", 1);
+  await set("/team/job-a/_down/2", "refused");
+  await summary("bad", "4 services that team may read: 62 up, 1 down, 1 expired");
+  assert.equal(await page.getByText(/team\/db|no right/).count(), 0);
+});
+
+for (const [name, pattern] of [["prefix", "/pre-*"], ["key", "/pre-a"]]) {
+  test(`a permission for a ${name} that is no directory shows its keys in each view`, async (context) => {
+    const user = await addUser(cluster, name, pattern);
+    await cluster.keys("PUT", "/pre-a", { value: "10.0.0.1:80" }, AS_ROOT);
+    const page = await open(context, "services/");
+    await logIn(page, user);
+    for (const view of ["Services", "Keys", "Events"]) {
+      if (view !== "Services") await visit(page, view);
+      await page.getByRole("row").filter({ hasText: "/pre-a" }).first().waitFor();
+      assert.equal(await page.getByText(/secret|busy|no right/).count(), 0, view);
+      if (name === "prefix") assert.deepEqual(await accessibilityProblems(page), [], view);
+    }
+  });
+}
 
 test("a certificate logs its user in, also if authentication is enabled while the page is open", async (context) => {
   const cluster = await Cluster.start(3, ["-web-editing"], { tls: "mutual" });

@@ -36,12 +36,13 @@ export function Scope({ client, error }) {
     client.setDirectory(new FormData(event.target).get("directory"));
   };
   return html`
-    ${!directories.includes("") && html`<form class="scope" onSubmit=${open}>
+    ${client.isRestricted && html`<form class="scope" onSubmit=${open}>
       <label>Directory <input name="directory" required defaultValue=${directory || "/"} spellcheck=${false} /></label>
       <button type="submit">Open</button>
       <span class="note">${user} may read ${directories.length === 0 && "no whole directory"}</span>
       ${directories.map((path) => html`<button type="button" class="quiet" aria-pressed=${path === directory}
         onClick=${() => client.setDirectory(path)}>${printable(path)}/</button>`)}
+      <a href="#/v3/keys">All keys that ${user} may read</a>
     </form>`}
     ${error && html`<p class="message bad" role="alert">${error.message}</p>`}`;
 }

@@ -105,6 +105,8 @@ function Outage({ level, text }) {
 
 /** The new page contains neither the password nor the keys that the user could read. */
 function logout() {
+  // The rest of the URL may name a key.
+  history.replaceState(null, "", location.hash.match(/^#\/\w+/)?.[0] ?? "#");
   location.reload();
 }
 

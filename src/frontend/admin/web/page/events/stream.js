@@ -21,6 +21,10 @@ export class EventStream extends Store {
   recent = [];
   /** The filter of the view. */
   matches = () => true;
+  /** `recent` has all events from this index on, and older ones only if they match the filter. */
+  firstIndex = 0;
+  /** When the page has last missed events, or `null`. */
+  gapAt = null;
   /** Why the last watch failed. */
   error = null;
   /** `{onEvents(events), onGap()}`. `onGap` means that events were missed. */
@@ -48,7 +52,8 @@ export class EventStream extends Store {
   async #run() {
     this.#isRunning = true;
     while (this.#listeners.size > 0) {
-      if (!document.hidden && this.monitor.leader) await this.#watch().catch((error) => this.#onError(error));
+      const mayWatch = !document.hidden && this.monitor.leader && this.client.mayReadDirectory;
+      if (mayWatch) await this.#watch().catch((error) => this.#onError(error));
       await sleep(500);
     }
     this.#isRunning = false;
@@ -63,6 +68,7 @@ export class EventStream extends Store {
     });
     try {
       this.#nextIndex ||= Math.max(1, this.monitor.index + 1 - PAST_EVENTS);
+      this.firstIndex ||= this.#nextIndex;
       const path = `${directoryPath(this.#directory)}?wait=true&recursive=true&stream=true&waitIndex=${this.#nextIndex}`;
       const response = await this.client.send(url, path, { signal: stop.signal, timeout: null });
       this.error = null;
@@ -120,8 +126,10 @@ export class EventStream extends Store {
     const events = lines.filter((line) => line.node);
     if (events.length > 0) {
       this.#nextIndex = events.at(-1).node.modifiedIndex + 1;
-      this.#remember(events, pastIndex);
-      for (const listener of this.#listeners) listener.onEvents(events);
+      // A watch has the past events of a hidden key, but not the next ones. So the newest would be out of date.
+      const visible = events.filter(({ node }) => !node.key.includes("/_", this.#directory.length));
+      this.#remember(visible, pastIndex);
+      for (const listener of this.#listeners) listener.onEvents(visible);
     }
     const error = lines.find((line) => line.errorCode);
     if (error) this.#onGap(error.index);
@@ -134,7 +142,9 @@ export class EventStream extends Store {
       time: node.modifiedIndex > pastIndex ? now : null,
     }));
     let matching = 0;
-    this.recent = added.concat(this.recent).filter((event, at) => (this.matches(event) && matching++ < SHOWN) || at < KEPT);
+    const all = added.concat(this.recent);
+    if (all.length > KEPT) this.firstIndex = Math.max(this.firstIndex, all[KEPT - 1].index);
+    this.recent = all.filter((event, at) => (this.matches(event) && matching++ < SHOWN) || at < KEPT);
     this.changed();
   }
 
@@ -149,6 +159,8 @@ export class EventStream extends Store {
 
   #onGap(index) {
     this.#nextIndex = index + 1;
+    this.firstIndex = index + 1;
+    if (this.recent.length > 0) this.gapAt = new Date();
     this.recent = [];
     this.changed();
     for (const listener of this.#listeners) listener.onGap();

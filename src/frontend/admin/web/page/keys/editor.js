@@ -33,7 +33,9 @@ export function EditDialog({ monitor, name, node, onClose }) {
   }, []);
   const save = async (form, progress) => {
     const value = withLineEnds(opened.node.value, form.value.value);
-    const ttl = !form.ttl || form.ttl.value === form.ttl.defaultValue ? null : ttlOf(form);
+    // The field shows what was left when the dialog opened. So typing the same number is a change.
+    const isTyped = form.ttl?.dataset.isTyped && (form.ttl.value || form.ttl.defaultValue);
+    const ttl = isTyped ? ttlOf(form) : null;
     if (value !== opened.node.value || ttl !== null) await editor.update(opened, value, ttl, progress);
   };
   const isChanged = opened && node?.modifiedIndex > opened.node.modifiedIndex && node.value !== opened.node.value;
@@ -61,8 +63,9 @@ function Fields({ node, lease }) {
   return html`
     <label>Value <textarea name="value" rows="12" spellcheck=${false} defaultValue=${node?.value} ref=${text}></textarea></label>
     ${lease ? html`<p class="note">The key stays on its lease <code>${lease}</code>, and expires with it.</p>`
-    : html`<label>Time to live, in seconds <small>(${expires && "unchanged: the key keeps its own; "}empty: does not expire)</small>
-      <input name="ttl" type="number" min="1" defaultValue=${expires ? Math.max(1, node.ttl) : ""} /></label>`}`;
+    : html`<label>Time to live, in seconds <small>(${expires && "untouched: the key keeps its own; "}empty: does not expire)</small>
+      <input name="ttl" type="number" min="1" defaultValue=${expires ? Math.max(1, node.ttl) : ""}
+        onInput=${(event) => { event.target.dataset.isTyped = "true"; }} /></label>`}`;
 }
 
 /** The field also accepts numbers such as 1e3. */
@@ -106,7 +109,8 @@ function Dialog({ title, action, run, warning, onClose, children }) {
       <h2 id="dialog-title">${printable(title)}</h2>
       ${warning && !isRunning && !error && html`<p class="message warning" role="status">${warning}</p>`}
       <fieldset disabled=${isRunning}>${children}</fieldset>
-      ${error && html`<p class="message bad" role="alert">${explain(error)}</p>`}
+      ${error && html`<p class="message bad" role="alert">${explain(error)}
+        ${!isInDoubt && ` Nothing was ${action.toLowerCase()}d.`}</p>`}
       ${isInDoubt && html`<p class="message warning" role="status">The cluster has not confirmed the change, but may have made it.
         ${" "}${isRunning ? "The page keeps trying to find out." : "Close this dialog, and look at the key."}</p>`}
       <div class="actions">
@@ -118,5 +122,6 @@ function Dialog({ title, action, run, warning, onClose, children }) {
 }
 
 function explain(error) {
-  return error.code === DIRECTORY_NOT_EMPTY ? "The directory is not empty. Delete its keys first." : error.message;
+  if (error.code === DIRECTORY_NOT_EMPTY) return "The directory is not empty. Delete its keys first.";
+  return error.message.replace(/\.?$/, ".");
 }

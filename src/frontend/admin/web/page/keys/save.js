@@ -83,7 +83,7 @@ export class Editor {
   /** @param {string} value @param {string} ttl Empty for none. @param {Progress} progress */
   create(value, ttl, progress) {
     return this.#change(progress, ({ url, node }) => {
-      if (node) throw new Conflict("This key exists already. Nothing was saved.");
+      if (node) throw new Conflict("This key exists already.");
       return this.#put(url, "prevExist=false", "create", value, ttl);
     });
   }
@@ -98,9 +98,9 @@ export class Editor {
     return this.#change(progress, (stored) => {
       const { url, node, pair } = stored;
       const change = describeChange(opened, stored, ttl !== null);
-      if (change || !node) throw new Conflict(`Somebody else has ${change}. Nothing was saved. Copy your text, and open the key again.`);
+      if (change || !node) throw new Conflict(`Somebody else has ${change}. Copy your text, and open the key again.`);
       if (ttl === null && pair && this.#hasGateway) return this.#putValue(url, pair, value);
-      if (pair?.lease) throw new RequestError("The page needs -enable-grpc-gateway to keep this key on its lease. Nothing was saved.", 404);
+      if (pair?.lease) throw new RequestError("The page needs -enable-grpc-gateway to keep this key on its lease.", 404);
       const remaining = node.ttl === undefined ? "" : String(Math.max(1, node.ttl));
       return this.#put(url, `prevIndex=${node.modifiedIndex}`, "compareAndSwap", value, ttl ?? remaining);
     });
@@ -111,7 +111,7 @@ export class Editor {
     return this.#change(progress, ({ url, node }) => {
       if (!node) throw new Conflict("This key no longer exists.");
       if (node.dir ? !shown.isDir : shown.isDir || node.value !== shown.value) {
-        throw new Conflict("Somebody else has changed this key in the meantime. Nothing was deleted.");
+        throw new Conflict("Somebody else has changed this key in the meantime.");
       }
       const path = `${this.path}?${node.dir ? "dir=true" : `prevIndex=${node.modifiedIndex}`}`;
       const send = () => isMet(this.client.send(url, path, { method: "DELETE" }));

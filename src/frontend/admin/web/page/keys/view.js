@@ -4,6 +4,7 @@ import { cleanKey } from "../lib/client.js";
 import { plural, printable } from "../lib/format.js";
 import { html, useEffect, useRef, useState, useStore } from "../lib/ui.js";
 import { Scope } from "../login.js";
+import { Keys } from "../v3/keys.js";
 import { Detail } from "./detail.js";
 import { CreateDialog } from "./editor.js";
 import { KeyList } from "./list.js";
@@ -18,7 +19,10 @@ export function KeysView({ browser, monitor, path, navigate }) {
     else browser.deselect();
   }, [path]);
   const goTo = (key) => (key === path && key ? browser.select(key) : navigate(key));
-  return html`<section class="keys ${selected ? "has-detail" : ""}" aria-labelledby="keys-title">
+  // Only v3 lists the keys of a permission such as `/app-`, which the status calls a directory.
+  const isEmpty = !client.mayReadDirectory || (client.isRestricted && browser.root.children?.length === 0);
+  const hasTree = !isEmpty || Boolean(path) || monitor.serving.status.v3?.state !== "on";
+  return html`<section class="${hasTree ? "keys" : "v3"} ${selected ? "has-detail" : ""}" aria-labelledby="keys-title">
     <div class="toolbar">
       <h1 id="keys-title">Keys</h1>
       <${Search} browser=${browser} onSelect=${goTo} />
@@ -27,11 +31,13 @@ export function KeysView({ browser, monitor, path, navigate }) {
         onChange=${(event) => browser.setShowsHidden(event.target.checked)} /> Hidden keys</label>
       ${monitor.isEditable && html`<button type="button" onClick=${() => setCreating(true)}>New key</button>`}
     </div>
-    <${Scope} client=${client} error=${error} />
-    <div class="panes">
+    <${Scope} client=${client} error=${(hasTree || client.mayReadDirectory) && error} />
+    ${!hasTree && html`<p class="note">${client.mayReadDirectory && "This directory has no keys. "}These are all keys that ${client.user} may read.</p>
+      <${Keys} client=${client} filter="flat=false" empty="There are none." />`}
+    ${hasTree && html`<div class="panes">
       <${KeyList} browser=${browser} selected=${selected?.key} onSelect=${navigate} />
       ${selected && html`<${Detail} key=${selected.key} browser=${browser} monitor=${monitor} selected=${selected} onClose=${() => navigate("")} />`}
-    </div>
+    </div>`}
     ${isCreating && html`<${CreateDialog} monitor=${monitor} path=${directoryOf(selected, client.directory)} onClose=${() => setCreating(false)} />`}
   </section>`;
 }

@@ -7,6 +7,8 @@ const TIMEOUT = 8000;
 
 /** An error code of the keys API. */
 export const KEY_NOT_FOUND = 100;
+/** Its message is "Raft Internal Error" whatever has happened, so only its cause is shown. */
+const RAFT_INTERNAL = 300;
 
 /** An error response, or no response (status 0). */
 export class RequestError extends Error {
@@ -43,6 +45,16 @@ export class Client extends Store {
 
   get user() {
     return this.caller.user;
+  }
+
+  /** Whether the user may read only some of the keys. */
+  get isRestricted() {
+    return !this.caller.directories.includes("");
+  }
+
+  /** A user may have permissions only for single keys, or for keys that only v3 sees. */
+  get mayReadDirectory() {
+    return this.caller.directories.length > 0 || this.directory !== "";
   }
 
   /** Changes whenever the page must forget what it has read. */
@@ -155,7 +167,8 @@ export class Client extends Store {
     }
     if (response.ok) return response;
     const body = await response.json().catch(() => ({}));
-    const text = [body.message, body.cause].filter(Boolean).join(": ") || `status ${response.status}`;
+    const parts = body.errorCode === RAFT_INTERNAL && body.cause ? [body.cause] : [body.message, body.cause];
+    const text = parts.filter(Boolean).join(": ") || `status ${response.status}`;
     const isForKey = response.status === 401 && path.startsWith("/v2/keys");
     throw new RequestError(isForKey ? this.#refusal(path, options.method) : text, response.status, body);
   }

@@ -74,11 +74,19 @@ export class History {
     }
   }
 
-  /** @param {Revision[]} revisions Changes in a directory `_down`, which `add` does not get if v2 hides it. */
-  addReasons(revisions) {
-    for (const { revision, timeMs, kind, firstKey } of revisions) {
-      if (kind === "expire") this.#record(firstKey, { revision, time: timeMs, kind });
+  /** @param {Revision} revision The change of a reason, which `add` does not get if v2 hides it. */
+  addReason({ revision, timeMs, kind, firstKey }) {
+    if (kind === "expire") this.#record(firstKey, { revision, time: timeMs, kind });
+  }
+
+  /** Number of keys that have expired together with another one, and that no lookup has found. */
+  get unnamed() {
+    const left = new Map([...this.#shared].filter(([, { kind }]) => kind === "expire").map(([revision, { keys }]) => [revision, keys]));
+    for (const { revision } of [...this.changes.values()].flat()) {
+      const keys = left.get(revision);
+      if (keys) left.set(revision, keys - 1);
     }
+    return [...left.values()].reduce((sum, keys) => sum + keys, 0);
   }
 
   /**

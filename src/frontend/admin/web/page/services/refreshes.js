@@ -6,6 +6,7 @@
 import { KEY_NOT_FOUND, directoryPath, keyPath } from "../lib/client.js";
 import { repeat } from "../lib/repeat.js";
 import { Store } from "../lib/ui.js";
+import { encode, percentEncode } from "../v3/bytes.js";
 
 const INTERVAL = 1000;
 /** After this time without a read, the known refreshes say nothing about the regularity. */
@@ -22,11 +23,10 @@ class Service {
     this.key = node.key;
     /** The times at which refreshes were noticed, the oldest first. */
     this.refreshes = [];
-    /** When the key disappeared; `null` while it exists. */
+    /** When the key left the list; `null` while it exists. */
     this.endedAt = null;
-    this.hasExpired = false;
-    /** Whether a read of the key has confirmed that it is gone. */
-    this.isChecked = false;
+    /** `expired` or `removed` as the history tells, `gone` if it does not, and `null` before the lookup. */
+    this.ending = null;
     this.modifiedIndex = node.modifiedIndex;
     /** The longest time to live that was seen, in seconds. */
     this.ttl = 0;
@@ -44,9 +44,8 @@ class Service {
 
   end(now) {
     if (this.endedAt) return;
-    this.endedAt = Math.min(now, this.expiresAt);
-    this.hasExpired = this.expiresAt - now < 2 * INTERVAL;
-    this.isChecked = false;
+    this.endedAt = now;
+    this.ending = null;
   }
 
   /** The times between two refreshes in milliseconds, the shortest first. */
@@ -86,10 +85,11 @@ export class Services extends Store {
   }
 
   async #read() {
+    if (!this.client.mayReadDirectory) return;
     try {
       const node = await this.#get(directoryPath(this.client.directory), { expiring: true, limit: LIMIT });
       this.#update(node?.nodes ?? [], Date.now());
-      await this.#forgetExisting();
+      await this.#explainEnds();
       this.error = null;
     } catch (error) {
       this.error = error;
@@ -107,12 +107,25 @@ export class Services extends Store {
     }
   }
 
-  /** A key also leaves the list when it becomes permanent. */
-  async #forgetExisting() {
-    for (const service of this.list.filter(({ endedAt, isChecked }) => endedAt && !isChecked).slice(0, LOOKUPS_MAX)) {
-      service.isChecked = true;
-      if (await this.#get(keyPath(service.key), { keysOnly: true, limit: 1 })) this.byKey.delete(service.key);
+  /** A TTL says nothing about the end of its key, which may have been refreshed, removed or made permanent since. */
+  async #explainEnds() {
+    for (const service of this.list.filter(({ endedAt, ending }) => endedAt && !ending).slice(0, LOOKUPS_MAX)) {
+      const last = await this.#lastChange(service.key);
+      if (last?.after === null) {
+        service.ending = last.isExpiry ? "expired" : "removed";
+        service.endedAt = Math.min(service.endedAt, Date.now() - last.age * 1000);
+      } else if (await this.#get(keyPath(service.key), { keysOnly: true, limit: 1 })) {
+        this.byKey.delete(service.key);
+      } else {
+        service.ending = "gone";
+      }
     }
+  }
+
+  /** The history has no directories, forgets old changes, and fails while v3 is off. */
+  async #lastChange(key) {
+    const response = await this.client.get(`/debug/v3/history?key=${percentEncode(encode(key))}`).catch(() => null);
+    return response?.json.items[0];
   }
 
   #update(nodes, now) {

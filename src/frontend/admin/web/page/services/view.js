@@ -1,6 +1,6 @@
 // The services with the states of their instances, and how regularly each key with a TTL is refreshed.
 
-import { cleanKey, contains, keyPath } from "../lib/client.js";
+import { cleanKey, keyPath } from "../lib/client.js";
 import { count, duration, plural, printable, timeOfDay } from "../lib/format.js";
 import { html, useEffect, useMemo, useNow, useStore } from "../lib/ui.js";
 import { Commands, quote } from "../help/commands.js";
@@ -12,6 +12,8 @@ import { LIMIT, MEMORY } from "./refreshes.js";
 const PREFIX = "/services";
 const LEVELS = { running: "good", late: "warning", stopped: "bad" };
 const INSTANCE_LEVELS = { up: "good", invalid: "bad", down: "bad", expired: "warning", removed: "neutral" };
+/** A list of this age is called old, in milliseconds. It is longer than the longest pause between two reads. */
+const OLD = 15_000;
 const REFRESH_COLUMNS = ["Refreshes", "Every", "Expires in"];
 
 /** `path` is the prefix in the URL, if there is one. */
@@ -25,27 +27,31 @@ export function ServicesView({ services: refreshes, monitor, prefix }) {
   const now = useNow();
   useEffect(() => refreshes.follow(), [refreshes]);
   const catalog = useCatalog(client, monitor, prefix);
-  const { services } = catalog;
+  const { services, unnamed } = catalog;
   const instances = services.flatMap((service) => service.instances);
+  const isOld = catalog.readAt > 0 && now - catalog.readAt > OLD;
   const keys = new Set(instances.map(({ key }) => key));
   const others = list.filter(({ key }) => !keys.has(key));
   return html`<section aria-labelledby="services-title">
     <div class="toolbar">
       <h1 id="services-title">Services</h1>
-      <span role="status">${services.length > 0 && html`<${Summary} catalog=${catalog} services=${services} instances=${instances} />`}</span>
+      <span role="status">${services.length > 0 && html`<${Summary} catalog=${catalog} services=${services} instances=${instances} isOld=${isOld} />`}</span>
       <${PrefixChooser} prefix=${prefix} />
     </div>
-    <${Scope} client=${client} error=${error ?? catalog.error} />
+    <${Scope} client=${client} error=${error ?? catalog.error ?? catalog.reasonError} />
+    ${isOld && html`<p class="message warning">This list is ${duration((now - catalog.readAt) / 1000)} old.</p>`}
+    ${unnamed > 0 && html`<p class="message warning">The list lacks ${plural(unnamed, "key")} that expired together with others.
+      ${" "}<code>quorate services</code> names them all.</p>`}
     ${catalog.isCut && html`<p class="message warning">This prefix has too many keys. The page shows only the first ones,
       at most ${count(KEYS_MAX)}. Use <code>quorate services</code> to see all.</p>`}
     ${services.length > 0 && html`<${ServiceTable} services=${services} refreshes=${refreshes.byKey} catalog=${catalog} now=${now} />`}
-    ${services.length === 0 && catalog.entries && html`<p class="note">${contains(prefix, catalog.directory)
-      ? html`No service is registered below <code>${catalog.directory}/</code>.`
-      : html`The services below <code>${prefix}/</code> are not in this directory.`}</p>`}
+    ${services.length === 0 && catalog.readAt > 0 && html`<p class="note">${catalog.isReading ? "Loading…"
+      : html`No service${catalog.isPartial && ` that ${client.user} may read`} is registered below <code>${prefix}/</code>.`}</p>`}
     <${HistoryNote} catalog=${catalog} />
-    ${others.length > 0 && (catalog.entries || catalog.error) && html`<${OtherKeys} list=${others} now=${now} />`}
+    ${others.length > 0 && (catalog.readAt > 0 || catalog.error) && html`<${OtherKeys} list=${others} now=${now} />`}
     ${list.length > 0 && html`<p class="note">The marks show the refreshes of the last two minutes, since this page was
       opened.${list.length >= LIMIT && ` They cover the ${LIMIT} keys that expire next.`}</p>`}
+    ${client.directory && html`<p class="note">Refreshes and other keys with a TTL are shown only below <code>${client.directory}/</code>.</p>`}
     <${Commands} client=${client} items=${[
       { what: "Register an instance for 60 seconds", curl: [`${keyPath(prefix)}/web/1`, "-XPUT", "-d", "value=10.0.0.7:80", "-d", "ttl=60"], etcdctl: `set ${quote(`${prefix}/web/1`)} 10.0.0.7:80 --ttl 60` },
       { what: "List the keys that expire next", curl: ["/v2/keys/?expiring=true&limit=20"] },
@@ -54,10 +60,8 @@ export function ServicesView({ services: refreshes, monitor, prefix }) {
 }
 
 function useCatalog(client, monitor, prefix) {
-  // A user with few rights may have opened the directory of one service, or one without services.
-  const directory = contains(client.directory, prefix) ? prefix : client.directory;
   const v3Status = () => monitor.serving.status.v3;
-  const catalog = useStore(useMemo(() => new Catalog(client, prefix, directory, v3Status), [client, prefix, directory]));
+  const catalog = useStore(useMemo(() => new Catalog(client, prefix, v3Status), [client, prefix]));
   useEffect(() => catalog.follow(), [catalog]);
   return catalog;
 }
@@ -73,11 +77,14 @@ function PrefixChooser({ prefix }) {
   </form>`;
 }
 
-function Summary({ catalog, services, instances }) {
+function Summary({ catalog, services, instances, isOld }) {
   const { level, text } = summarize(instances);
+  const { client, error, reasonError, historyError, isCut, isPartial, isReading, unnamed } = catalog;
   // Instances that the page has not read may be sick.
-  const isUnsure = level === "good" && (catalog.isCut || catalog.error);
-  return html`<span class="state ${isUnsure ? "warning" : level}">${plural(services.length, "service")}: ${text}</span>`;
+  const hasGap = isOld || isCut || unnamed > 0 || error || reasonError || historyError;
+  const shown = level !== "good" ? level : hasGap ? "warning" : isReading ? "neutral" : level;
+  const scope = isPartial ? ` that ${client.user} may read` : "";
+  return html`<span class="state ${shown}">${plural(services.length, "service")}${scope}: ${text}${isReading && " so far"}</span>`;
 }
 
 function HistoryNote({ catalog: { error, historyError, historyStart } }) {
@@ -154,15 +161,19 @@ function moment(time) {
 
 function Row({ service, now }) {
   const state = service.state(now);
-  const ending = service.hasExpired ? "expired" : "removed";
   return html`<tr data-key=${service.key}>
     <${KeyCell} name=${service.key} />
     <td class="preview">${service.value.slice(0, 100)}</td>
-    <td><span class="state ${LEVELS[state]}">${state === "stopped" ? `${ending} at ${timeOfDay(new Date(service.endedAt))}` : state}</span></td>
+    <td><span class="state ${LEVELS[state]}">${state === "stopped" ? endOf(service) : state}</span></td>
     <td><${Timeline} service=${service} now=${now} /></td>
     <td data-label="Every">${regularity(service)}</td>
     <td data-label="Expires in">${state === "stopped" ? "–" : html`<${Remaining} service=${service} now=${now} />`}</td>
   </tr>`;
+}
+
+function endOf({ ending, endedAt }) {
+  if (!ending) return "unknown";
+  return ending === "gone" ? ending : `${ending} at ${moment(endedAt)}`;
 }
 
 /** "5 s", or "2 to 12 s" for a service that refreshes its key irregularly. */
@@ -190,6 +201,6 @@ function Timeline({ service, now }) {
   const x = (time) => (200 - ((now - time) / MEMORY) * 200).toFixed(1);
   return html`<svg class="timeline" viewBox="0 0 200 16" width="200" height="16" role="img" aria-label="${refreshes.length} times">
     <path d="M0 15.5H200" />${refreshes.map((time) => html`<path class="mark" d="M${x(time)} 3V15" />`)}
-    ${endedAt && html`<path class="end" d="M${x(endedAt)} 3V15" />`}
+    ${endedAt && service.ending !== "gone" && html`<path class="end" d="M${x(endedAt)} 3V15" />`}
   </svg>`;
 }

@@ -20,7 +20,7 @@ export function PrefixChanges({ client, prefix }) {
   return html`
     <${Chooser} list="changes" label="Prefix" placeholder="A prefix, also a deleted one" value=${prefix} />
     <${Notice} pages=${pages} empty=${empty} />
-    ${pages.items?.length > 0 && html`<${Table} changes=${pages.items} />`}
+    ${pages.items?.length > 0 && html`<${ChangeTable} changes=${pages.items} />`}
     <${Pager} pages=${pages} labels=${["Newer", "Older"]} />
     ${pages.items?.length > 0 && isArgument(prefix) && html`<${Undo} client=${client} prefix=${decode(prefix)} />`}
     ${pages.json && html`<p class="note">The history reaches back to revision ${count(pages.json.earliestRevision)}.
@@ -28,7 +28,7 @@ export function PrefixChanges({ client, prefix }) {
 }
 
 /** @param {{changes: Change[]}} properties */
-function Table({ changes }) {
+export function ChangeTable({ changes }) {
   return html`<div class="table"><table class="changes cards">
     <thead><tr>${["Revision", "Time", "User", "Kind", "Keys", "First key"].map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
     <tbody>${changes.map((change) => html`<tr key=${change.revision}>
