@@ -53,6 +53,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "discovery",
             "embed",
             "frontend",
+            "logging",
             "member",
             "proto",
             "replica",

@@ -12,6 +12,7 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::os::fd::AsFd;
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -33,6 +34,9 @@ const INCOMPLETE_WRITE: &str = "Truncating log file due to broken";
 /// The target of events that standard error has already got in another form.
 const PRINTED: &str = "quorate::failure";
 
+/// How long a blocked output delays the exit.
+const FLUSH_TIME: Duration = Duration::from_secs(5);
+
 /// The queues of all outputs. The first one is for standard error, which gets failures even if it is no output.
 static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
 
@@ -40,8 +44,10 @@ static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
 pub(crate) fn init(level: &str, json: bool, outputs: &[String]) -> Result<(), String> {
     let mut queues = Vec::new();
     let mut queued = |output: Box<dyn std::io::Write + Send>| {
-        let queue =
-            Queue::start(output).map_err(|error| format!("cannot start a thread for the log: {error}"));
+        let report =
+            |lines| tracing::warn!(lines, "dropped log lines, because an output was blocked or too slow");
+        let queue = Queue::start(output, report)
+            .map_err(|error| format!("cannot start a thread for the log: {error}"));
         queue.inspect(|queue| queues.push(Arc::clone(queue)))
     };
     let errors = queued(Box::new(stderr()))?;
@@ -79,7 +85,7 @@ pub(crate) fn init(level: &str, json: bool, outputs: &[String]) -> Result<(), St
 /// Waits a few seconds at most for the lines that are not written yet. Call it before the process exits.
 pub(crate) fn flush() {
     if let Some(queues) = QUEUES.get() {
-        queue::flush(queues);
+        queue::flush(queues, FLUSH_TIME);
     }
 }
 

@@ -8,7 +8,7 @@ mod lines;
 #[cfg(feature = "server")]
 mod outputs;
 #[cfg(feature = "server")]
-mod queue;
+pub(crate) mod queue;
 
 #[cfg(feature = "server")]
 pub use lines::print_problem;

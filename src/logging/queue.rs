@@ -14,13 +14,12 @@ use std::time::Duration;
 /// Size of the lines that may wait for one output, in bytes. That is several thousand lines.
 const BYTES_MAX: usize = 1 << 20;
 
-/// [`flush`] waits for 5 s, in steps, so that a pause of the process does not use up that time.
-const FLUSH_STEP: Duration = Duration::from_millis(10);
-const FLUSH_STEPS: u32 = 500;
+/// [`flush`] waits in steps, so that a pause of the process does not use up its time.
+const FLUSH_STEP: Duration = Duration::from_millis(2);
 
 /// The lines for one output. Each `write` adds one line.
 #[derive(Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     filled: Condvar,
 }
@@ -42,13 +41,14 @@ impl Waiting {
 }
 
 impl Queue {
-    /// Starts the thread, which runs until the process exits.
-    pub(super) fn start(mut output: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
+    /// Starts the thread, which runs until the process exits. `report` gets the number of dropped lines when the
+    /// output has caught up.
+    pub(crate) fn start(mut output: impl Write + Send + 'static, report: fn(u64)) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self::default());
         let shared = Arc::clone(&queue);
         supervisor::thread("logger", move || {
             loop {
-                shared.write_next(&mut output);
+                shared.write_next(&mut output, report);
             }
         })?;
         Ok(queue)
@@ -67,7 +67,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    fn write_next(&self, output: &mut impl Write) {
+    fn write_next(&self, output: &mut impl Write, report: fn(u64)) {
         let mut waiting = self.lock();
         if let Some(line) = waiting.pop() {
             drop(waiting);
@@ -77,7 +77,7 @@ impl Queue {
         } else if waiting.dropped > 0 {
             let lines = std::mem::take(&mut waiting.dropped);
             drop(waiting);
-            tracing::warn!(lines, "dropped log lines, because an output was blocked or too slow");
+            report(lines);
         } else {
             waiting.is_busy = false;
             drop(self.filled.wait(waiting));
@@ -100,9 +100,9 @@ impl Write for &Queue {
     }
 }
 
-/// Waits until all lines are written, but not for an output that stays blocked.
-pub(super) fn flush(queues: &[Arc<Queue>]) {
-    for _ in 0..FLUSH_STEPS {
+/// Waits until all lines are written, but only for about `limit` if an output stays blocked.
+pub(crate) fn flush(queues: &[Arc<Queue>], limit: Duration) {
+    for _ in 0..limit.as_millis() / FLUSH_STEP.as_millis() {
         if !queues.iter().any(|queue| queue.lock().is_busy) {
             return;
         }
@@ -118,7 +118,7 @@ fn a_full_queue_keeps_the_newest_lines_and_counts_the_others() {
         queue.push(vec![number; BYTES_MAX / 4]);
     }
     for _ in 0..4 {
-        queue.write_next(&mut written);
+        queue.write_next(&mut written, |_| {});
     }
     written.dedup();
     let waiting = queue.lock();

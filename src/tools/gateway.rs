@@ -3,6 +3,8 @@
 use crate::net::unix_socket::Acceptor;
 use crate::server::relay::Relay;
 use crate::text::user_input;
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::log::queue_stderr;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::tool::{Failure, Tool};
 use clap::{Parser, ValueEnum};
@@ -50,6 +52,7 @@ impl Tool for Args {
 async fn serve(
     Args { action: Action::Start, endpoints, listen_addr, retry_delay }: Args,
 ) -> Result<(), Failure> {
+    queue_stderr()?;
     let stopped = stop_signal()?;
     let address = if listen_addr.contains("://") { listen_addr } else { format!("http://{listen_addr}") };
     let address = address.parse::<crate::net::url::HttpUrl>()?.listen_address();
@@ -58,9 +61,10 @@ async fn serve(
     }
     let listener =
         TcpListener::bind(&address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?;
-    eprintln!("ready to proxy client requests from {address} to {}", endpoints.join(", "));
+    print_stderr(format_args!("ready to proxy client requests from {address} to {}", endpoints.join(", ")));
     let relay = Relay::new(endpoints, retry_delay, |address, is_reachable| {
-        eprintln!("{address} {}", if is_reachable { "can be reached again" } else { "cannot be reached" });
+        let state = if is_reachable { "can be reached again" } else { "cannot be reached" };
+        print_stderr(format_args!("{address} {state}"));
     });
     tokio::select! {
         () = relay.serve(Acceptor::Tcp(listener)) => {}

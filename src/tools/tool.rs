@@ -1,5 +1,7 @@
 //! What the commands of `quorate` share: how they start, print and fail.
 
+use super::cli::failure::print_stderr;
+use super::cli::log;
 use crate::server::print_problem;
 use crate::system::named_file;
 use crate::text::printable;
@@ -48,11 +50,12 @@ pub(super) fn run<T: Tool>(args: Vec<OsString>) -> ExitCode {
         }
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let Err(error) = runtime.map_err(Failure::from).and_then(|runtime| runtime.block_on(tool.execute()))
-    else {
-        return ExitCode::SUCCESS;
-    };
-    eprintln!("{name}: {}", printable(&error.to_string()));
+    let outcome = runtime.map_err(Failure::from).and_then(|runtime| runtime.block_on(tool.execute()));
+    if let Err(error) = &outcome {
+        print_stderr(format_args!("{name}: {}", printable(&error.to_string())));
+    }
+    log::flush();
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
     if error.is::<Usage>() {
         ExitCode::from(EXIT_USAGE)
     } else if error.is::<Incomplete>() {

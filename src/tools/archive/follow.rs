@@ -4,6 +4,7 @@ use super::metrics::Lag;
 use crate::proto::archive::{Base, Chunk};
 use crate::proto::state::Head;
 use crate::text::printable;
+use crate::tools::cli::failure::print_stderr;
 use crate::tools::remote::{IDLE_TIMEOUT, Remote, Unserved};
 use crate::tools::tool::Failure;
 use crate::transfer::archive::Writer;
@@ -64,7 +65,7 @@ pub(super) struct Follower {
 }
 
 fn log(text: &str) {
-    eprintln!("{} {}", show_time(now_ms()), printable(text));
+    print_stderr(format_args!("{} {}", show_time(now_ms()), printable(text)));
 }
 
 impl Follower {

@@ -4,6 +4,7 @@ mod follow;
 mod metrics;
 
 use crate::text::user_input;
+use crate::tools::cli::log::queue_stderr;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::listener::start_metrics;
@@ -56,6 +57,7 @@ impl Tool for Args {
 async fn follow(args: Args) -> Result<(), Failure> {
     let (remote, lag) =
         (Remote::new(&args.connection, "/v2/archive", "the role root")?, Arc::new(Lag::new()));
+    queue_stderr()?;
     let stopped = stop_signal()?;
     let keep_ms = args.keep.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX));
     let writer = Writer::open(&args.dir, keep_ms)?;

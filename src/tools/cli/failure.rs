@@ -1,6 +1,6 @@
 //! A failed command: its exit code and its message on stderr.
 
-use super::terminal;
+use super::{log, terminal};
 use crate::v2_client::{Error, FailureKind};
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -17,7 +17,7 @@ pub(crate) const NOT_HEALTHY: u8 = 5;
 
 /// Prints a line to stderr. Unlike `eprintln`, it does not panic if stderr is closed.
 pub(crate) fn print_stderr(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "{}", terminal::message(&text.to_string()));
+    let _ = log::stderr().write_all(terminal::message(&format!("{text}\n")).as_bytes());
 }
 
 /// Prints `Warning: TEXT` to stderr.

@@ -6,6 +6,7 @@ pub(crate) mod descendants;
 pub(super) mod failure;
 pub(super) mod flags;
 pub(super) mod job;
+pub(super) mod log;
 pub(super) mod password;
 mod process_table;
 pub(super) mod signals;

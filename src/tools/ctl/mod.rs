@@ -20,6 +20,7 @@ mod printer;
 mod settings;
 
 use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::log;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -46,9 +47,11 @@ pub(super) fn run(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {
         }
         Err(error) => Err(error::Error::new(error::FAILED, format_args!("cannot start: {error}"))),
     };
-    let Err(error) = outcome else { return ExitCode::SUCCESS };
-    if !error.text.is_empty() {
+    if let Err(error) = &outcome
+        && !error.text.is_empty()
+    {
         print_stderr(format_args!("Error: {}", error.text));
     }
-    ExitCode::from(error.exit_code)
+    log::flush();
+    outcome.map_or_else(|error| ExitCode::from(error.exit_code), |()| ExitCode::SUCCESS)
 }

@@ -7,7 +7,7 @@ use super::{go, json};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
 use crate::tools::cli::failure::Failure;
-use crate::tools::cli::terminal;
+use crate::tools::cli::{log, terminal};
 use crate::tools::table;
 use std::fmt::Display;
 use std::io::Write as _;
@@ -58,7 +58,7 @@ impl Printer {
         if terminal::is_stdout() {
             bytes = terminal::value(&String::from_utf8_lossy(&bytes)).into_owned().into_bytes();
         }
-        let mut out = std::io::stdout().lock();
+        let mut out = log::stdout();
         Ok(out.write_all(&bytes).and_then(|()| out.flush()).map_err(Failure::from)?)
     }
 

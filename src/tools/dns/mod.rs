@@ -12,6 +12,7 @@ mod zone;
 pub(super) use responder::Responder;
 pub(super) use sockets::Sockets;
 
+use super::cli::log::queue_stderr;
 use super::cli::signals::stop_signal;
 use super::connection::ConnectionArgs;
 use super::listener::start_metrics;
@@ -48,6 +49,7 @@ pub(super) struct Args {
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
+        queue_stderr()?;
         let client = feed::client(self.connection.client()?);
         let stopped = stop_signal()?;
         let responder = Responder::new(self.domain.clone(), self.listen.ip());

@@ -3,6 +3,7 @@
 mod list;
 mod run;
 
+use super::cli::log::queue_stderr;
 use super::cli::signals::stop_signal;
 use super::connection::ConnectionArgs;
 use super::lookup::Prefix;
@@ -65,6 +66,7 @@ type Keys = watch::Receiver<Option<(Snapshot<KeyValue>, Certainty)>>;
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
+        queue_stderr()?;
         let client = feed::client(self.connection.client()?);
         let stopped = stop_signal()?;
         let stop = CancellationToken::new();

@@ -5,6 +5,7 @@ use super::output;
 use crate::store::COMMAND_BYTES_MAX;
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::{Flag, Parsed};
+use crate::tools::cli::log;
 use crate::v2_client::{Client, Response};
 use futures_util::future::LocalBoxFuture;
 use std::ffi::OsString;
@@ -169,7 +170,7 @@ impl Context<'_> {
 
     /// Prints a response in the format of `--output`.
     pub(super) fn print(&self, response: &Response) -> Result<(), Failure> {
-        Ok(output::print(&mut std::io::stdout().lock(), response, self.format())?)
+        Ok(output::print(&mut log::stdout(), response, self.format())?)
     }
 
     /// Like [`Self::print`], but prints nothing about a directory in the simple format.

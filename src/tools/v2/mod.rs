@@ -17,7 +17,7 @@ mod output;
 mod reference_tests;
 
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
-use crate::tools::cli::terminal;
+use crate::tools::cli::{log, terminal};
 use crate::tools::connection::environment;
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -29,10 +29,12 @@ pub(super) fn run_only_v2(args: &[OsString]) -> ExitCode {
 }
 
 pub(super) fn finish(outcome: Result<(), Failure>) -> ExitCode {
-    let Err(failure) = outcome else { return ExitCode::SUCCESS };
-    // If stderr is closed, the exit code still reports the failure.
-    let _ = std::io::stderr().write_all(terminal::message(&failure.stderr).as_bytes());
-    ExitCode::from(failure.exit_code)
+    if let Err(failure) = &outcome {
+        // If stderr is closed, the exit code still reports the failure.
+        let _ = log::stderr().write_all(terminal::message(&failure.stderr).as_bytes());
+    }
+    log::flush();
+    outcome.map_or_else(|failure| ExitCode::from(failure.exit_code), |()| ExitCode::SUCCESS)
 }
 
 pub(super) fn run_v2(args: &[OsString], env: connect::Environment<'_>) -> Result<(), Failure> {

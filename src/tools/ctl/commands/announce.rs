@@ -7,6 +7,7 @@ use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::tools::cli::announcer::{
     self, Entry, HiddenReason, Reason, ReasonKey, Registry, Settings, V2Keys,
 };
+use crate::tools::cli::log::queue_stderr;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::ctl::cluster::Limited;
 use crate::tools::ctl::command::{Command, Context};
@@ -46,6 +47,7 @@ async fn run(context: &Context<'_>) -> Result {
     announcer::refuse_comments(key, value).map_err(Error::bad_args)?;
     let mut settings = Settings::new(&context.line.flags).map_err(Error::bad_args)?;
     settings.stores_reason &= key.starts_with('/');
+    queue_stderr()?;
     let cluster = context.lasting_cluster().await?;
     // Leaves a frozen member while there is still time to ask another one.
     let patience = (settings.ttl / 4).clamp(PATIENCE_MIN, COMMAND_TIMEOUT);

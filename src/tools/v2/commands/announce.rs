@@ -7,6 +7,7 @@
 use crate::store::Key;
 use crate::tools::cli::announcer::{self, HiddenReason, Settings, V2Keys};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
+use crate::tools::cli::log::queue_stderr;
 use crate::tools::cli::signals::stop_signal;
 use crate::tools::connection::{LOCAL_ENDPOINTS, local_endpoint};
 use crate::tools::v2::command::{Command, Context};
@@ -40,6 +41,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     }
     announcer::refuse_comments(key, value).map_err(|error| Failure::error(BAD_ARGS, error))?;
     let settings = Settings::new(&context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
+    queue_stderr()?;
     let mut stopped = Box::pin(stop_signal()?);
     if !connect::has_endpoints(context.globals, context.env) {
         tokio::select! {
