@@ -1,4 +1,4 @@
-//! Removes the empty directories that v2 locks leave behind.
+//! Removes the empty directories that v2 locks have left in the place of an election's key.
 //!
 //! The v2 API has no conditional delete for a directory, and `dir=true` deletes a value too. So two
 //! processes that remove the same directory could destroy a key:
@@ -19,25 +19,11 @@ use super::types::Node;
 use super::{local, remote};
 use crate::system::boot_time::BootTime;
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// How long the guard of a dead process delays a removal.
 const GUARD_TTL: Duration = Duration::from_secs(10);
 
-/// Limits the search for a past event, which would otherwise wait through an outage.
-const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl Client {
-    /// Removes the directory of a lock if it is empty and a lock has created it. This process created
-    /// its key in the directory at `own_index`.
-    pub(crate) async fn remove_lock_dir(&self, dir: &str, own_index: u64) -> Result<(), Error> {
-        let Some(dir) = self.read_empty_dir(dir).await? else { return Ok(()) };
-        if dir.created_index == own_index || self.was_created_by_lock(&dir).await {
-            Box::pin(self.remove_empty_dir(&dir)).await?;
-        }
-        Ok(())
-    }
-
     /// Removes a directory that contains nothing but directories. Returns whether it was removed.
     pub(super) async fn remove_empty_tree(&self, dir: &str) -> Result<bool, Error> {
         let tree = self.read(dir, false, Depth::Descendants).await?;
@@ -53,15 +39,6 @@ impl Client {
             }
         }
         Ok(true)
-    }
-
-    /// Whether the directory came into being with an in-order key that has a TTL. Returns `false` if
-    /// that event has left the history.
-    async fn was_created_by_lock(&self, dir: &Node) -> bool {
-        let before = dir.created_index.saturating_sub(1);
-        let creation = async { self.watch(&dir.key).after(before).await.ok()?.next().await?.ok() };
-        let Ok(Some(event)) = timeout(HISTORY_TIMEOUT, creation).await else { return false };
-        event.node.ttl.is_some() && event.node.key.ends_with(&format!("/{:020}", dir.created_index))
     }
 
     async fn read_empty_dir(&self, dir: &str) -> Result<Option<Node>, Error> {

@@ -1,7 +1,6 @@
 """A job behaves the same under each lock command and without a lock, and it stops when its lock is lost."""
 
 import contextlib
-import fcntl
 import itertools
 import os
 import pathlib
@@ -9,6 +8,7 @@ import pty
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -17,7 +17,8 @@ from signal import SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, 
 
 from support.checking import MOUNTS, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from support.cluster import is_running
-from support.locking import COMMANDS, LOCKS, LOST_EXIT_CODES, PATIENCE, Run, key_of, lock_line, locked
+from support.locking import COMMANDS, LOCKS, LOST_EXIT_CODES, PATIENCE, Run, full_pipe, key_of, lock_line, locked
+from support.programs import etcdctl_command
 
 # Longer than the tool delays a signal, in seconds. A repeated signal arrives within this time.
 SETTLE = 0.6
@@ -103,6 +104,16 @@ def as_without_a_lock(ctx):
         expect_equal(found, dict.fromkeys(found, (case.exit_code, sorted(case.prints.split()))), case.name)
 
 
+@check("lock-of-the-edition-leaves-stdin-to-its-script")
+def stdin_of_a_loop(ctx):
+    [member] = ctx.static_cluster(1)
+    edition = ctx.dir / "etcdctl"
+    edition.symlink_to(ctx.programs["quorate"])
+    loop = 'while read host; do "$@" lock /restart -- sh -c "cat > /dev/null; echo $host"; done'
+    for tool in (etcdctl_command(ctx, [member]), [edition, "--endpoints", member.url, "--command-timeout=20s"]):
+        expect_equal(ctx.run("sh", "-c", loop, "sh", *tool, stdin="a\nb\n").stdout, "a\nb\n", f"the hosts with {tool[0]}")
+
+
 @check("lock-jobs-on-a-terminal")
 def on_a_terminal(ctx):
     """Ctrl-C and `kill -INT` each reach the command once."""
@@ -136,26 +147,6 @@ def background_processes(ctx):
         expect_equal((limited.exit_code(), is_running(*limited.words())), (0, True), f"{command} with a limit")
 
 
-@check("lock-jobs-with-daemons")
-def daemons(ctx):
-    """An agent, as `gpg` starts one, runs as long as the job's background process. It never runs beside the next holder."""
-    [member] = ctx.static_cluster(1)
-    agent = """setsid sh -c 'trap "{}" TERM; echo $$; exec sleep 100' &"""
-    # Only SIGKILL ends the first agent.
-    runs = [locked(ctx, member, COMMANDS[0], key_of(COMMANDS[0]), script=agent.format(""))]
-    runs += [locked(ctx, member, command, key_of(command), script=f"exec 3<&0; {agent.format('-')} read line <&3 &") for command in COMMANDS[1:]]
-    spared = locked(ctx, member, "ctl lock", "/spared", "--wait-background=5s", script=agent.format("-"))
-    pids = [run.wait_for_words()[0] for run in (*runs, spared)]
-    ctx.cleanups.append(lambda: [os.kill(int(pid), SIGKILL) for pid in pids if is_running(pid)])
-    script = "test -e /proc/{} || echo alone"
-    waiters = [locked(ctx, member, command, key_of(command), script=script.format(pid)) for command, pid in zip(COMMANDS, pids, strict=False)]
-    expect_equal((spared.exit_code(), list(map(is_running, pids[1:]))), (0, [True] * 3), "the agents that are spared, or still needed")
-    expect_equal([run.finish() for run in runs], [0] * 3, "the exit codes")
-    for run, pid, waiter in zip(runs, pids, waiters, strict=False):
-        expect(f"stopping the daemons that it has started: sleep ({pid})" in run.errors(), run)
-        expect_equal((waiter.exit_code(), waiter.words()), (0, ["alone"]), waiter)
-
-
 def stubborn(ctx, member, command, name, ttl, **options):
     """Starts a job outside the tool's process group, which only SIGKILL ends. It prints its process ID."""
     script = """setsid sh -c 'trap "echo TERM" TERM; echo $$; for round in 1 2 3; do sleep 30 & wait; done' 2> /dev/null"""
@@ -166,17 +157,11 @@ def wait_for_end_of_job(run):
     eventually(lambda: not is_running(run.words()[0]), PATIENCE, run)
 
 
-def full_pipe():
-    _, end = os.pipe()
-    os.write(end, bytes(fcntl.fcntl(end, fcntl.F_GETPIPE_SZ)))
-    return end
-
-
 @check("lock-jobs-stop-when-the-key-is-deleted", modes=("plain", "tls", "users"))
 def deleted_key(ctx):
     [member] = ctx.static_cluster(1)
     runs = {command: stubborn(ctx, member, command, "/all" + key_of(command), 600) for command in COMMANDS}
-    blocked = [stubborn(ctx, member, command, "/all" + key_of(command, 2), 600, stderr=full_pipe()) for command in COMMANDS]
+    blocked = [stubborn(ctx, member, command, "/all" + key_of(command, 2), 600, stderr=full_pipe()[1]) for command in COMMANDS]
     for run in (*runs.values(), *blocked):
         run.wait_for_words()
     ctx.http("DELETE", member.key("/all", recursive="true"))
@@ -215,7 +200,7 @@ def without_a_cluster(ctx):
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("suspended_clock.c")], check=True)
     env = {"LD_PRELOAD": str(library), "SUSPENDED": str(lost_time)}
     suspended = [stubborn(ctx, member, command, key_of(command), ttl, env=env) for command in COMMANDS]
-    blocked = [stubborn(ctx, member, command, key_of(command, 2), ttl, stderr=full_pipe()) for command in COMMANDS]
+    blocked = [stubborn(ctx, member, command, key_of(command, 2), ttl, stderr=full_pipe()[1]) for command in COMMANDS]
     for run in (*suspended, *blocked):
         run.wait_for_words()
     for run in suspended:
@@ -309,3 +294,28 @@ def ignored_sigchld(ctx):
         ("ctl", ["watch", "--rev=1", "/services/web/1", "--", "sh", "-c", "exit 7"], "exit status: 7"),
     ):
         Run(ctx, [*tool, name, "--endpoints", member.url, *arguments]).wait_for_error(text)
+
+
+@check("jobs-get-the-settings-of-their-caller")
+def settings_of_the_caller(ctx):
+    """Huge pages, signals, limits and scheduling are as without the tool, both with the defaults and with other values."""
+    [member] = ctx.static_cluster(1)
+    ctx.put(member, "/services/web/1", "10.0.0.1:80")
+    # A shell would change its signals.
+    job = ["grep", "-hE", "^(THP_enabled|SigBlk|SigIgn|Umask|NoNewPrivs|Cpus_allowed|Max|policy|prio)|^[0-9a-f]+$"]
+    job += [f"/proc/self/{name}" for name in ("status", "limits", "sched", "oom_score_adj", "personality", "timerslack_ns")]
+    no_huge_pages = [sys.executable, "-c", "import ctypes, os, sys; ctypes.CDLL(None).prctl(41, 1, 0, 0, 0); os.execvp('env', ['env', *sys.argv[1:]])"]
+    changed = [*no_huge_pages, "--default-signal", "--ignore-signal=HUP", "--block-signal=USR2", "nice", "chrt", "--batch", "0", "prlimit", "--nofile=500:600"]
+
+    def settings(run):
+        # `posix_spawn` ignores the signals 32 and 33, which only the C library uses.
+        return re.sub(r"SigIgn:\s(\w+)", lambda found: hex(int(found[1], 16) & ~(3 << 31)), run.out.read_text())
+
+    for turn, launcher in enumerate(([], changed)):
+        direct = Run(ctx, [*launcher, *job])
+        expect_equal((direct.exit_code(), direct.words()[direct.words().index("THP_enabled:") + 1]), (0, "0" if launcher else "1"), direct)
+        lines = [lock_line(ctx, member, command, key_of(command, turn)) for command in COMMANDS]
+        lines.append([ctx.programs["quorate"], "follow", "--endpoints", member.url, "/services/web", "--"])
+        for run in [Run(ctx, [*launcher, *line, *job]) for line in lines]:
+            run.wait_for_words(len(direct.words()))
+            expect_equal(settings(run), settings(direct), run.argv)

@@ -143,14 +143,19 @@ def other_keys(ctx):
 
 @check("lock-cleanup-races-with-a-write")
 def cleanup_race(ctx):
-    """Another client replaces the empty directory with a value, just before the tool's delete arrives."""
+    """Another client replaces the empty directory with a value, just before a tool deletes that directory."""
     [member] = ctx.static_cluster(1)
+
+    written = {}
+
+    def replace(key):
+        ctx.http("DELETE", member.key(key, dir="true"))
+        written[key] = ctx.put(member, key, "41").node
 
     class Proxy(http.server.BaseHTTPRequestHandler):
         def forward(self):
             if self.command == "DELETE" and "dir=true" in self.path:
-                ctx.http("DELETE", member.key("/raced", dir="true"))
-                ctx.put(member, "/raced", "41")
+                replace(self.path.removeprefix("/v2/keys").partition("?")[0])
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             form = {"Content-Type": "application/x-www-form-urlencoded"}
             with contextlib.suppress(OSError):
@@ -167,10 +172,16 @@ def cleanup_race(ctx):
     proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy)
     threading.Thread(target=proxy.serve_forever, daemon=True).start()
     ctx.cleanups.append(proxy.shutdown)
-    line = lock_line(ctx, types.SimpleNamespace(url=f"http://127.0.0.1:{proxy.server_port}"), "v2 lock", "/raced")
-    line.insert(line.index("lock"), "--no-sync")
-    expect_equal(result(Run(ctx, [*line, "true"])), (0, [], ""), "the lock")
-    expect_equal(ctx.get(member, "/raced").node["value"], "41", "the other client's value")
+
+    def through_proxy(command):
+        line = lock_line(ctx, types.SimpleNamespace(url=f"http://127.0.0.1:{proxy.server_port}"), command, "/raced")
+        line.insert(2, "--no-sync")
+        return Run(ctx, [*line, "true"])
+
+    expect_equal((result(through_proxy("v2 lock")), written), ((0, [], ""), {}), "the lock, and the values that it could have deleted")
+    # A candidate needs the place of the directory, so it writes the value back.
+    through_proxy("v2 elect")
+    eventually(lambda: written and ctx.get(member, "/raced").json.get("node", {}).get("value") == "41", PATIENCE, "the value is back")
 
 
 @check("lock-leftovers")

@@ -48,7 +48,7 @@ def lock_order(ctx):
     expect_equal([process.wait(timeout=20) for process in waiting], [0, 1, 2, 3, 4], "the exit codes of the commands")
     expected = [f"{word} {number}" for number in range(5) for word in ("begin", "end")]
     expect_equal(lines(log), expected, "the commands, which must run one after the other")
-    eventually(lambda: ctx.get(members[0], "/locks/order").status == 404, 5, "the directory of the lock is deleted")
+    expect_equal(ctx.get(members[0], "/locks/order").node.get("nodes"), None, "the keys in the directory of the lock")
 
     # A lock that is not free, a command that does not exist, and a key that is no directory.
     holder = tool.start("lock", "/locks/order")

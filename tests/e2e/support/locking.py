@@ -1,6 +1,7 @@
 """Starts the lock commands, each in a session of its own."""
 
 import contextlib
+import fcntl
 import itertools
 import os
 import pathlib
@@ -100,6 +101,13 @@ class Run:
 def locked(ctx, member, command, name, *flags, script="echo running; read line", program="quorate", **options):
     """Runs a script under a lock. By default, it runs until `Run.finish`."""
     return Run(ctx, [*lock_line(ctx, member, command, name, *flags, program=program), "sh", "-c", script], **options)
+
+
+def full_pipe():
+    """Returns both ends."""
+    reader, writer = os.pipe()
+    os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+    return reader, writer
 
 
 def output_as_holder(program):

@@ -4,6 +4,7 @@
 //! sends orders as lines of JSON. The supervisor sends one byte if it stops the job at a deadline.
 //! Each side sees the end of the stream when the other one exits.
 
+use super::leftovers::Daemons;
 use crate::system::boot_time::BootTime;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
@@ -13,7 +14,7 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdStream;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
@@ -32,6 +33,7 @@ pub(super) enum Order {
     Start {
         deadlines: Deadlines,
         wait_background: Option<Duration>,
+        daemons: Daemons,
     },
     Reschedule(Deadlines),
     /// The tool has received a signal, alone or with its whole process group.
@@ -44,10 +46,9 @@ pub(super) enum Order {
 pub(super) struct ToSupervisor(UnixStream);
 
 impl ToSupervisor {
-    /// Also returns the supervisor's stdin.
-    pub(super) fn open() -> io::Result<(Self, OwnedFd)> {
+    /// Passes the job's `stdin`. Also returns the supervisor's stdin.
+    pub(super) fn open(stdin: impl AsFd) -> io::Result<(Self, OwnedFd)> {
         let (near, far) = StdStream::pair()?;
-        let stdin = io::stdin();
         let passed = [stdin.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);

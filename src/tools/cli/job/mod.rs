@@ -20,5 +20,6 @@ pub(crate) mod supervisor;
 mod waiting;
 mod witness;
 
+pub(crate) use leftovers::Daemons;
 pub(crate) use run::{HeldLock, Job, Outcome, RENEWALS_PER_TTL, keep_until_signal, report_failed_release};
 pub(crate) use waiting::{Waiting, holder_name};

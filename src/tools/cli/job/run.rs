@@ -2,17 +2,20 @@
 
 use super::channel::{Deadlines, Order, ToSupervisor};
 use super::foreign::ForeignChildren;
+use super::leftovers::Daemons;
 use super::supervisor;
 use super::witness::Witness;
 use crate::embed::Lost;
 use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::descendants;
-use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::flags::Parsed;
+use crate::tools::cli::log;
 use crate::tools::cli::signals::Signals;
 use rustix::process::Pid;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -45,11 +48,15 @@ pub(crate) trait HeldLock {
     async fn renew_when_due(&mut self) -> Result<(), Lost>;
 }
 
-/// Holds a lock without a job.
-pub(crate) async fn keep_until_signal(lock: &mut impl HeldLock, signals: &mut Signals) -> Result<(), Lost> {
+/// Holds a lock without a job. Returns why it was lost, or `None` after a signal. Fails if the queued stdout does.
+pub(crate) async fn keep_until_signal(
+    lock: &mut impl HeldLock,
+    signals: &mut Signals,
+) -> Result<Option<Lost>, Failure> {
     tokio::select! {
-        lost = keep(lock, |_| {}) => Err(lost),
-        _ = signals.recv() => Ok(()),
+        lost = keep(lock, |_| {}) => Ok(Some(lost)),
+        _ = signals.recv() => Ok(None),
+        error = log::stdout_error() => Err(error.into()),
     }
 }
 
@@ -82,13 +89,22 @@ pub(crate) enum Outcome {
 pub(crate) struct Job {
     command: Vec<OsString>,
     wait_background: Option<Duration>,
+    daemons: Daemons,
+    has_stdin: bool,
 }
 
 impl Job {
     /// Returns `None` if `command` is empty.
-    pub(crate) fn new(command: Vec<OsString>, flags: &Parsed) -> Option<Self> {
+    pub(crate) fn new(command: Vec<OsString>, flags: &Parsed, daemons: Daemons) -> Option<Self> {
         let wait_background = flags.duration("wait-background");
-        (!command.is_empty()).then_some(Self { command, wait_background })
+        let daemons = if wait_background.is_some() { Daemons::Awaited } else { daemons };
+        (!command.is_empty()).then_some(Self { command, wait_background, daemons, has_stdin: true })
+    }
+
+    /// Gives the command `/dev/null` instead of the tool's stdin.
+    #[cfg(feature = "v3")]
+    pub(crate) fn without_stdin(self) -> Self {
+        Self { has_stdin: false, ..self }
     }
 
     /// Runs the job until it ends or the lock is lost. The caller then releases the lock.
@@ -97,11 +113,16 @@ impl Job {
         let mut foreign = ForeignChildren::find();
 
         // The supervisor must inherit the ignored signals, and the witness must not.
-        let (channel, far_end) = ToSupervisor::open()?;
+        let (channel, far_end) = if self.has_stdin {
+            ToSupervisor::open(io::stdin())
+        } else {
+            ToSupervisor::open(File::open("/dev/null")?)
+        }?;
         let mut supervisor = self.spawn_supervisor(lock, far_end)?;
         signals.listen_for_job()?;
         let mut witness = Witness::start(&self.command).await;
-        channel.send(&Order::Start { deadlines: deadlines(lock), wait_background: self.wait_background });
+        let Self { wait_background, daemons, .. } = *self;
+        channel.send(&Order::Start { deadlines: deadlines(lock), wait_background, daemons });
 
         let supervisor_pid = supervisor.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let lost = tokio::select! {
@@ -115,7 +136,6 @@ impl Job {
             if matches!(lost, Lost::Gone) {
                 kill = kill.min(now + GRACE);
             }
-            // The order comes first, because stderr may block.
             channel.send(&Order::Reschedule(Deadlines { terminate: now, kill }));
             let key = lock.key();
             print_stderr(printable(&format!("{} was lost: {lost}; stopping the command", key.display())));

@@ -1,14 +1,15 @@
 //! The process between the tool and its command.
 //!
-//! It adopts all orphans of the job, and exits with the command's exit code when they have ended. It
-//! enforces the lock's deadlines, so it must never block: it has its own session, where Ctrl-Z does not
-//! reach it, and prints from another thread.
+//! It adopts all orphans of the job, and exits with the command's exit code when none of them needs the
+//! lock. It enforces the lock's deadlines, so it must never block: it has its own session, where Ctrl-Z does
+//! not reach it, and prints from another thread.
 
 use super::channel::{Deadlines, Order, ToTool};
-use super::leftovers::{LOOK_INTERVAL, Leftovers};
+use super::leftovers::Leftovers;
 use crate::system::boot_time::BootTime;
 use crate::tools::cli::descendants::{self, CHILD_POLL, Process};
 use crate::tools::cli::failure::{BAD_ARGS, print_stderr};
+use crate::tools::cli::log;
 use crate::tools::cli::signals::{SIGNALED, Signals, forwarded};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use std::collections::BTreeSet;
@@ -35,22 +36,27 @@ pub(crate) fn run_if_requested(args: &[OsString]) -> Option<ExitCode> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let code = runtime.and_then(|runtime| runtime.block_on(supervise(program, args)));
-    Some(ExitCode::from(code.unwrap_or_else(|error| {
+    let code = code.unwrap_or_else(|error| {
         print_stderr(format_args!("Error:  cannot run {}: {error}", program.display()));
         if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
-    })))
+    });
+    log::flush();
+    Some(ExitCode::from(code))
 }
 
 async fn supervise(program: &OsString, args: &[OsString]) -> io::Result<u8> {
     let (mut tool, stdin) = ToTool::open()?;
-    let Some(Order::Start { deadlines, wait_background }) = tool.receive().await else { return Ok(BAD_ARGS) };
+    let Some(Order::Start { deadlines, wait_background, daemons }) = tool.receive().await else {
+        return Ok(BAD_ARGS);
+    };
     if deadlines.terminate.has_passed() {
         tool.report_stop();
         return Ok(BAD_ARGS);
     }
 
+    log::queue_stderr()?;
     crate::system::adopt_orphans()?;
-    let (group, leftovers) = (descendants::own_group(), Leftovers::new());
+    let (group, leftovers) = (descendants::own_group(), Leftovers::new(daemons));
     let child_ended = unix::signal(SignalKind::child())?;
     let mut signals = Signals::unless_ignored(forwarded())?;
     let command = spawn_and_detach(Command::new(program).args(args).stdin(stdin), group)?;
@@ -136,9 +142,11 @@ impl Events {
                 }
                 () = deadlines.kill.reached(), if is_lost => break,
                 () = (command_ended + wait_background.unwrap_or(Duration::MAX)).reached(), if !is_lost => return,
-                () = (last_look.unwrap_or(command_ended) + LOOK_INTERVAL).reached(), if !is_lost => {
+                () = (last_look.unwrap_or(command_ended) + job.leftovers.pause()).reached(), if !is_lost => {
                     last_look = Some(BootTime::now());
-                    job.leftovers.look(wait_background.is_none());
+                    if !job.leftovers.look() {
+                        return;
+                    }
                 }
             }
         }
@@ -181,6 +189,9 @@ impl Processes {
         });
         for target in targets {
             target.signal(signal);
+            if signal == Signal::TERM {
+                self.leftovers.wait_for(target);
+            }
         }
         if signal == Signal::TERM {
             self.unterminated = others;
@@ -219,6 +230,7 @@ impl Processes {
             let is_running = running.iter().any(|now| now.is_same(&process));
             if (command.signaled() || !process.handles(Signal::TERM)) && is_running {
                 process.signal(Signal::TERM);
+                self.leftovers.wait_for(process);
             }
         }
     }

@@ -8,7 +8,8 @@ use crate::proto::v3::{etcdserverpb as pb, v3electionpb};
 use crate::store::Key;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::job::options::{self, AT_LEAST, BUSY_EXIT_CODE, WAIT, WAIT_BACKGROUND};
-use crate::tools::cli::job::{self, HeldLock as _, Job, Outcome, Waiting};
+use crate::tools::cli::job::{self, Daemons, HeldLock as _, Job, Outcome, Waiting};
+use crate::tools::cli::log;
 use crate::tools::cli::signals::Signals;
 use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context, MANY};
@@ -28,8 +29,8 @@ const ELECTION_TTL: i64 = 60;
 
 const NOTES: &str = "\
 Without PROGRAM, lock prints its key and holds the lock until it gets a signal. PROGRAM gets the key in \
-ETCD_LOCK_KEY, and a fencing token in ETCD_LOCK_REV. The lock is held until all processes of PROGRAM have \
-ended. Its daemons are stopped when they are the last ones, and all are stopped if the lock is lost.";
+ETCD_LOCK_KEY, and a fencing token in ETCD_LOCK_REV. The lock is held until PROGRAM and its background \
+processes have ended. Its daemons then keep running. All its processes are stopped if the lock is lost.";
 
 pub(super) const LOCK: Command =
     Command::new("lock NAME [-- PROGRAM...]", 1..=MANY, "Wait for a lock, and hold it", |context| {
@@ -62,7 +63,12 @@ async fn lock(context: &Context<'_>) -> Result {
         ..=0 => ELECTION_TTL,
         ttl => ttl,
     };
-    own(context, ttl, None, Job::new(program, &line.flags)).await
+    let mut job = Job::new(program, &line.flags, Daemons::LeftRunning);
+    if context.defaults.is_edition {
+        // A script for etcd may read its own stdin, as in `while read host; do etcdctl lock l ssh $host; done`.
+        job = job.map(Job::without_stdin);
+    }
+    own(context, ttl, None, job).await
 }
 
 async fn elect(context: &Context<'_>) -> Result {
@@ -82,6 +88,7 @@ async fn elect(context: &Context<'_>) -> Result {
 
 /// Acquires the lock, or with a `value` the leadership, holds it, and releases it.
 async fn own(context: &Context<'_>, ttl: i64, value: Option<&Bytes>, job: Option<Job>) -> Result {
+    log::queue_stderr()?;
     let cluster = context.lasting_cluster().await?;
     let name = String::from_utf8_lossy(&context.line.args[0]);
     let waiting = Waiting::new(&name, &context.line.flags).map_err(Error::bad_args)?;
@@ -133,8 +140,9 @@ impl Candidate<'_> {
         let mut own = found.kvs.pop().unwrap_or_default();
         own.value = self.value.cloned().unwrap_or_default();
         found.kvs = vec![own];
+        log::queue_stdout()?;
         keys::print_found(&mut self.context.printer(), &Reply::new(methods::RANGE, &found))?;
-        Ok(job::keep_until_signal(session, &mut signals).await.map_or(Outcome::Lost, |()| Outcome::Exited(0)))
+        Ok(job::keep_until_signal(session, &mut signals).await?.map_or(Outcome::Exited(0), |_| Outcome::Lost))
     }
 
     /// Returns the keys of this process when it holds the lock.

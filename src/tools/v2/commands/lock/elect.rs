@@ -5,7 +5,8 @@ use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use crate::embed::{Client, Error, Lease};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR};
 use crate::tools::cli::job::options::WAIT_BACKGROUND;
-use crate::tools::cli::job::{Waiting, holder_name};
+use crate::tools::cli::job::{Daemons, Waiting, holder_name};
+use crate::tools::cli::log;
 use crate::tools::cli::signals::{Signals, interrupted};
 use crate::tools::v2::command::{Command, Context, Surplus};
 use crate::v2_client::{Node, Response};
@@ -24,7 +25,8 @@ pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
      CTRL+C. So \"etcdctl get <key>\" prints the leader. After the election, this\n   \
      command prints <value>, or with \"--output extended\" also a fencing token: the\n   \
      Created-Index, which is higher for each leader.\n\n   \
-     With a command, runs it while this process is the leader, like \"lock\".\n\n   \
+     With a command, runs it while this process is the leader, like \"lock\". But\n   \
+     this process also stays the leader while daemons of the command run.\n\n   \
      Needs Quorate or etcd 2.3 and later.",
 )
 .flags(&[TTL, WAIT_BACKGROUND])
@@ -34,6 +36,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let [key, value, ..] = context.command.args.as_slice() else {
         return Err(Failure::error(BAD_ARGS, "key and value required"));
     };
+    log::queue_stderr()?;
     let mut signals = Signals::for_lock(!context.job.is_empty())?;
     let ttl = Duration::from_secs(ttl(context)?);
     let client = Client::over_http(connect(context).await?);
@@ -62,7 +65,14 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     };
     let lease = elected.expect("only a signal ends the campaign");
     let print = |lease: &Lease| context.print(&creation(lease, value, ttl));
-    let claim = Claim { client: &client, name: key, value, waiting: &waiting, excludes_v3: false };
+    let claim = Claim {
+        client: &client,
+        name: key,
+        value,
+        waiting: &waiting,
+        excludes_v3: false,
+        daemons: Daemons::Awaited,
+    };
     Box::pin(hold(context, lease, &claim, &mut signals, print)).await
 }
 

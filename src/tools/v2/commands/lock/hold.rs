@@ -6,7 +6,8 @@ use crate::embed::{Client, Lease, Lost};
 use crate::system::boot_time::BootTime;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_warning};
-use crate::tools::cli::job::{self, HeldLock, Job, Outcome, RENEWALS_PER_TTL, Waiting, options};
+use crate::tools::cli::job::{self, Daemons, HeldLock, Job, Outcome, RENEWALS_PER_TTL, Waiting, options};
+use crate::tools::cli::log;
 use crate::tools::cli::signals::Signals;
 use crate::tools::v2::command::Context;
 use std::ffi::OsString;
@@ -22,6 +23,7 @@ pub(super) struct Claim<'a> {
     pub(super) waiting: &'a Waiting,
     /// Whether all v3 clients wait for the v2 key.
     pub(super) excludes_v3: bool,
+    pub(super) daemons: Daemons,
 }
 
 struct Held {
@@ -88,15 +90,19 @@ impl Held {
     async fn run(
         &mut self,
         context: &Context<'_>,
+        daemons: Daemons,
         signals: &mut Signals,
         print: impl FnOnce(&Lease) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if let Some(time) = options::at_least(&context.command) {
             self.lease.keep_at_least(time).await.map_err(|cause| self.failure(&cause))?;
         }
-        let Some(job) = Job::new(context.job.clone(), &context.command) else {
+        let Some(job) = Job::new(context.job.clone(), &context.command, daemons) else {
+            log::queue_stdout()?;
             print(&self.lease)?;
-            return job::keep_until_signal(self, signals).await.map_err(|cause| self.failure(&cause));
+            return job::keep_until_signal(self, signals)
+                .await?
+                .map_or(Ok(()), |cause| Err(self.failure(&cause)));
         };
         match job.run(self, signals).await? {
             Outcome::Exited(0) => Ok(()),
@@ -130,7 +136,7 @@ pub(super) async fn hold(
         #[cfg(feature = "v3")]
         let excludes_v3 = excludes_v3 || held.take_v3_name(context, claim, signals).await?;
         tokio::select! {
-            outcome = Box::pin(held.run(context, signals, print)) => outcome,
+            outcome = Box::pin(held.run(context, claim.daemons, signals, print)) => outcome,
             never = Box::pin(claim.client.warn_of_v3_rival(claim.name, |text| print_warning(&text))), if !excludes_v3 => match never {},
         }
     })

@@ -1,7 +1,8 @@
 //! `lock`: runs a command while holding a lock.
 //!
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
-//! Directories and keys without a TTL belong to no process, so they do not count.
+//! Directories and keys without a TTL belong to no process, so they do not count. The directory stays when it is
+//! empty, because the v2 request that deletes it would also delete a value that has taken its place.
 
 use super::hold::{Claim, hold, release};
 use super::retry::{KEY_NOT_FOUND, NOT_A_DIRECTORY, RETRY, TTL, connect, retry, ttl};
@@ -12,9 +13,9 @@ use crate::system::boot_time::BootTime;
 use crate::text::{printable, quoted};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::job::options::{AT_LEAST, AT_LEAST_MARKER, BUSY_EXIT_CODE, WAIT, WAIT_BACKGROUND};
-use crate::tools::cli::job::{Waiting, holder_name};
+use crate::tools::cli::job::{Daemons, Waiting, holder_name};
 use crate::tools::cli::signals::{SIGNALED, Signals, interrupted};
-use crate::tools::cli::terminal;
+use crate::tools::cli::{log, terminal};
 use crate::tools::v2::command::{Command, Context, Surplus};
 use crate::v2_client::{Client, Error, GetOptions, Node, Response};
 use std::cell::Cell;
@@ -32,7 +33,7 @@ pub(in crate::tools::v2::commands) const COMMAND: Command =
     .description(
         "Waiting processes get the lock in order of arrival. Each has a key in the\n   \
          directory <key>. The lock is held until the command and all its background\n   \
-         processes have exited. Its daemons are stopped when they are the last ones.\n   \
+         processes have exited. Its daemons then keep running.\n   \
          The tool exits with the command's exit code. If the lock cannot be refreshed,\n   \
          the processes get SIGTERM, and SIGKILL before it expires. If its key is\n   \
          deleted, they get SIGTERM, and SIGKILL a second later.\n   \
@@ -46,6 +47,7 @@ pub(in crate::tools::v2::commands) const COMMAND: Command =
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let dir = context.key()?;
+    log::queue_stderr()?;
     let mut signals = Signals::for_lock(!context.job.is_empty())?;
     let client = connect(context).await?;
     let waiting = Waiting::new(dir, &context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
@@ -65,21 +67,23 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let acquired = signals.attempt(Box::pin(queue.wait_for_lock(&mut own)), &give_up).await;
     let acquired = acquired.unwrap_or_else(|(signal, _)| Err(interrupted(signal)));
     let Some(lease) = own else { return acquired };
-    let own_index = lease.created_index();
-    let outcome = if acquired.is_ok() {
-        let print = |lease: &Lease| Ok(writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?);
+    if acquired.is_ok() {
+        let print = |lease: &Lease| Ok(writeln!(log::stdout(), "{}", terminal::key(lease.key()))?);
         // With a clean path, v3 clients wait in the same directory.
         let (waiting, excludes_v3) = (&queue.waiting, is_clean_path(dir.as_bytes()));
-        let claim = Claim { client: &library, name: dir, value: &waiting.own_name(), waiting, excludes_v3 };
+        let claim = Claim {
+            client: &library,
+            name: dir,
+            value: &waiting.own_name(),
+            waiting,
+            excludes_v3,
+            daemons: Daemons::LeftRunning,
+        };
         Box::pin(hold(context, lease, &claim, &mut signals, print)).await
     } else {
         release(&lease).await;
         acquired
-    };
-
-    // If this fails, an empty directory remains, which blocks nobody.
-    _ = Box::pin(library.remove_lock_dir(dir, own_index)).await;
-    outcome
+    }
 }
 
 struct Queue<'a> {
