@@ -2,8 +2,9 @@
 
 use crate::proto::v3::etcdserverpb as pb;
 use crate::system::boot_time::BootTime;
-use crate::tools::cli::failure::print_warning;
+use crate::tools::cli::failure::{Failure, print_warning};
 use crate::tools::cli::flags::Flag;
+use crate::tools::cli::log;
 use crate::tools::ctl::cluster::{Cluster, Limited};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::error::{BAD_CONNECTION, Error, Result};
@@ -27,11 +28,16 @@ const COMMANDS: &[Command] = &[
     })
     .flags(&[Flag::bool(&["keys"], "Also print its keys")]),
     Command::new("list", 0..=0, "Print the IDs of all leases", |context| Box::pin(list(context))),
-    Command::new("keep-alive ID", 1..=1, "Keep a lease alive until interrupted", |context| {
+    Command::new("keep-alive ID", 1..=1, "Keep a lease alive until it may have ended", |context| {
         Box::pin(keep_alive(context))
     })
-    .flags(&[Flag::bool(&["once"], "Renew it only once")]),
+    .flags(&[
+        Flag::bool(&["once"], "Renew it only once"),
+        Flag::bool(&["keep-trying"], "Wait through an outage that is longer than the TTL"),
+    ]),
 ];
+
+const NOT_RENEWED: &str = "no member has renewed the lease within its TTL";
 
 /// Limits each attempt to renew a lease, so that there is time for another member if one is frozen.
 pub(super) fn renewal_calls(cluster: &Cluster, ttl: Duration) -> Limited<'_> {
@@ -48,25 +54,42 @@ pub(super) async fn renew_when_due(lease: &mut Lease, cluster: &Cluster) -> bool
     renewed.is_ok()
 }
 
-/// Waits until a renewal is due, and tries it until a member answers. Returns `None` if the lease has ended.
-async fn renew_through_outages(lease: &mut Lease, cluster: &Cluster) -> Result<Option<Reply>> {
-    sleep_until(lease.next_renewal()).await;
+/// The result of a renewal of `lease keep-alive`.
+enum Renewal {
+    Confirmed(Reply),
+    /// A member says that the lease is gone.
+    Ended,
+    /// No member has answered within the TTL.
+    Late,
+}
+
+/// Waits until a renewal is due, and tries it until a member answers or the lease may end.
+///
+/// This process cannot tell an outage, which a lease outlasts, from its own isolation. So only a user who
+/// `keeps_trying` waits beyond the TTL.
+async fn renew(lease: &mut Lease, cluster: &Cluster, keeps_trying: bool) -> Result<Renewal> {
     let (calls, valid_until, mut has_warned) =
         (renewal_calls(cluster, lease.ttl), lease.valid_until(), false);
     let on_failure = |error: Error| {
         if error.is("permission denied") || error.is("authentication failed, invalid user ID or password") {
             return Err(error.with_code(BAD_CONNECTION));
         }
-        if valid_until.has_passed() && !std::mem::replace(&mut has_warned, true) {
-            print_warning(&format!(
-                "no member has renewed the lease within its TTL ({}); still trying",
-                error.text
-            ));
+        if keeps_trying && valid_until.has_passed() && !std::mem::replace(&mut has_warned, true) {
+            print_warning(&format!("{NOT_RENEWED} ({}); still trying", error.text));
         }
         Ok(())
     };
-    let renewed = lease.renew_until_answered(&calls, Duration::ZERO, on_failure).await?;
-    Ok(renewed.map(|response| Reply::new(LEASE_KEEP_ALIVE, &response)))
+    let renewal = async {
+        sleep_until(lease.next_renewal()).await;
+        lease.renew_until_answered(&calls, Duration::ZERO, on_failure).await
+    };
+    let deadline = if keeps_trying { BootTime::NEVER } else { valid_until };
+    let Some(answer) = deadline.limit(renewal).await else {
+        cluster.give_up();
+        print_warning(NOT_RENEWED);
+        return Ok(Renewal::Late);
+    };
+    Ok(answer?.map_or(Renewal::Ended, |response| Renewal::Confirmed(Reply::new(LEASE_KEEP_ALIVE, &response))))
 }
 
 fn id(context: &Context<'_>) -> Result<i64> {
@@ -170,31 +193,58 @@ async fn list(context: &Context<'_>) -> Result {
 
 async fn keep_alive(context: &Context<'_>) -> Result {
     let (id, cluster) = (id(context)?, context.lasting_cluster().await?);
+    if context.line.flags.bool("once") {
+        return match first_renewal(&cluster, id).await? {
+            (_, Renewal::Confirmed(reply)) => print_renewal(&mut context.printer(), &reply),
+            _ => Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found")),
+        };
+    }
+    log::queue_stderr()?;
+    log::queue_stdout()?;
+    tokio::select! {
+        ended = Box::pin(renew_until_end(context, &cluster, id)) => ended,
+        error = log::stdout_error() => Err(Failure::from(error).into()),
+    }
+}
+
+/// As in etcd's tool, the end of the lease is no error.
+async fn renew_until_end(context: &Context<'_>, cluster: &Cluster, id: i64) -> Result {
+    let (mut lease, mut renewal) = first_renewal(cluster, id).await?;
+    if lease.valid_until().remaining() < lease.ttl * 2 / 3 {
+        // Connecting took long. Another renewal shows how long the lease lasts.
+        (lease, renewal) = first_renewal(cluster, id).await?;
+    }
+
     let mut printer = context.printer();
-    let (is_once, started) = (context.line.flags.bool("once"), BootTime::now());
-    let renewal = Call::new(LEASE_KEEP_ALIVE.path, LEASE_KEEP_ALIVE.kind, &pb::LeaseKeepAliveRequest { id });
-    let first = cluster.call_within(renewal, cluster.limit(methods::LEASE_GRANT)).await;
-    let first = first.map_err(|error| error.with_code(BAD_CONNECTION))?;
-    let mut lease = Lease::confirmed(id, first.decode::<pb::LeaseKeepAliveResponse>()?.ttl, started);
-    let mut renewed = (!lease.ttl.is_zero()).then_some(first);
-    while let Some(reply) = renewed {
-        let pb::LeaseKeepAliveResponse { header, id, ttl } = reply.decode()?;
-        if printer.is_text() {
-            push_lease(&mut printer, header, id, ttl, &format!("keepalived with TTL({ttl})"));
-            printer.flush()?;
-        } else {
-            print_encoded(&mut printer, &reply, &format!(r#""ID":{id},"TTL":{ttl}"#))?;
+    let state = loop {
+        match renewal {
+            Renewal::Confirmed(reply) => print_renewal(&mut printer, &reply)?,
+            Renewal::Ended => break "expired or revoked",
+            Renewal::Late => break "may be expired or revoked",
         }
-        if is_once {
-            return Ok(());
-        }
-        renewed = renew_through_outages(&mut lease, &cluster).await?;
-    }
-    if is_once {
-        return Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found"));
-    }
+        renewal = renew(&mut lease, cluster, context.line.flags.bool("keep-trying")).await?;
+    };
     if printer.is_simple() {
-        printer.line(&format_args!("lease {} expired or revoked.", go::lease_id(id)));
+        printer.line(&format_args!("lease {} {state}.", go::lease_id(id)));
     }
+    printer.flush()
+}
+
+/// Renews a lease whose TTL is not known yet.
+async fn first_renewal(cluster: &Cluster, id: i64) -> Result<(Lease, Renewal)> {
+    let call = Call::new(LEASE_KEEP_ALIVE.path, LEASE_KEEP_ALIVE.kind, &pb::LeaseKeepAliveRequest { id });
+    let sent = BootTime::now();
+    let reply = cluster.call_within(call, cluster.limit(methods::LEASE_GRANT)).await;
+    let reply = reply.map_err(|error| error.with_code(BAD_CONNECTION))?;
+    let lease = Lease::confirmed(id, reply.decode::<pb::LeaseKeepAliveResponse>()?.ttl, sent);
+    Ok((lease, if lease.ttl.is_zero() { Renewal::Ended } else { Renewal::Confirmed(reply) }))
+}
+
+fn print_renewal(printer: &mut Printer, reply: &Reply) -> Result {
+    let pb::LeaseKeepAliveResponse { header, id, ttl } = reply.decode()?;
+    if !printer.is_text() {
+        return print_encoded(printer, reply, &format!(r#""ID":{id},"TTL":{ttl}"#));
+    }
+    push_lease(printer, header, id, ttl, &format!("keepalived with TTL({ttl})"));
     printer.flush()
 }
