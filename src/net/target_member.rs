@@ -11,6 +11,14 @@ use hyper::header::{HeaderName, HeaderValue};
 /// The ID of a member in hexadecimal digits.
 pub(crate) const MEMBER: HeaderName = HeaderName::from_static("x-quorate-member");
 
+/// The address at which the v3 API lists a dead voter that serves only its own machine. It refuses connections.
+pub(crate) const DEAD_ADDRESS: &str = "127.0.0.1:1";
+
+/// Whether a member with these client URLs is listed at the [`DEAD_ADDRESS`].
+pub(crate) fn is_dead(client_urls: &[String]) -> bool {
+    matches!(client_urls, [url] if url.split_once("://").is_some_and(|(_, address)| address == DEAD_ADDRESS))
+}
+
 /// Why a response is discarded.
 pub(crate) const NOT_ASKED: &str =
     "not asked, because several members have this URL, and its server passes no request on to them";
@@ -80,9 +88,9 @@ pub(crate) fn ways(members: &[Listed<'_>], endpoint: &str) -> Vec<Vec<Way>> {
             url: url.to_owned(),
             addressee: Addressee { id: member.id, shares_url },
         };
-        let own: Vec<Way> =
-            member.client_urls.iter().filter(|url| !is_shared(url)).map(|url| way(url, false)).collect();
-        match member.client_urls.first() {
+        let urls = if is_dead(member.client_urls) { &[] } else { member.client_urls };
+        let own: Vec<Way> = urls.iter().filter(|url| !is_shared(url)).map(|url| way(url, false)).collect();
+        match urls.first() {
             _ if !own.is_empty() => own,
             Some(shared) => vec![way(shared, true)],
             None if member.name.is_empty() || member.is_learner => Vec::new(),
@@ -104,6 +112,7 @@ mod tests {
             ("a", false, "shared own", "own"),
             ("a", true, "shared", "shared?"),
             ("a", false, "", "endpoint?"),
+            ("a", false, "http://127.0.0.1:1", "endpoint?"),
             ("a", true, "", ""),
             ("", false, "", ""),
         ] {

@@ -9,6 +9,7 @@ use super::members::Members;
 use super::session::Session;
 use super::settings::{Endpoint, RetryPolicy, Settings};
 use crate::net::backoff::Backoff;
+use crate::net::target_member;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client::{Endpoints, FOLLOW_INTERVAL};
 use futures_util::future::BoxFuture;
@@ -197,6 +198,7 @@ impl Client {
         if !link.endpoint.has_host() {
             return;
         }
+        list.members.retain(|member| !target_member::is_dead(&member.client_ur_ls));
         // Standbys can get all votes before the next request. They come last, because a learner of etcd
         // refuses most calls.
         list.members.sort_by_key(|member| member.is_learner);

@@ -7,6 +7,7 @@
 use super::app::App;
 use super::state::ConnectionState;
 use crate::member::Member;
+use crate::net::target_member::DEAD_ADDRESS;
 use crate::net::url::HttpUrl;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderName};
@@ -48,8 +49,19 @@ fn requested_url(headers: &HeaderMap, is_encrypted: bool) -> Option<HttpUrl> {
     url.filter(HttpUrl::is_dialable)
 }
 
+/// How a list shows a dead voter that serves only its own machine. At the client's address, etcd's tools would take the
+/// health of this daemon for that of the voter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DeadVoters {
+    /// For v2, whose Go client tries only one endpoint for a delete. Its `cluster-health` reports a missing URL.
+    WithoutUrl,
+    /// For v3, whose `endpoint health --cluster` skips a member without a URL.
+    #[cfg(feature = "v3")]
+    AtDeadAddress,
+}
+
 /// Returns the members with the client URLs that are valid for a client.
-pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
+pub(crate) fn for_client(app: &App, origin: Option<&Origin>, dead_voters: DeadVoters) -> Vec<Member> {
     let status = app.member.status();
     let mut members = status.members_for_clients(&app.member.summary());
     if let Some(origin) = origin {
@@ -59,6 +71,7 @@ pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
             own: status.id,
             urls: &app.config.browsers.client_urls,
             has_address: crate::net::local_addresses::has_address,
+            dead_voters,
         };
         machine.replace_loopback_urls(&mut members, origin, is_silent);
     }
@@ -72,6 +85,7 @@ struct Machine<'a> {
     /// The client URLs in its configuration.
     urls: &'a [String],
     has_address: fn(IpAddr) -> bool,
+    dead_voters: DeadVoters,
 }
 
 impl Machine<'_> {
@@ -96,9 +110,15 @@ impl Machine<'_> {
             if is_direct && (is_own || own.as_ref().is_some_and(|own| self.also_runs(member, own))) {
                 continue;
             }
-            // etcd's tools would take the health of this daemon for that of a dead member.
-            let is_dead = !is_own && is_silent(member.id);
-            member.client_urls = if is_dead { Vec::new() } else { vec![origin.url.to_string()] };
+            member.client_urls = if is_own || !is_silent(member.id) {
+                vec![origin.url.to_string()]
+            } else if member.learner || self.dead_voters == DeadVoters::WithoutUrl {
+                Vec::new()
+            } else {
+                // Some clients refuse a list with two schemes.
+                let scheme = if origin.url.is_https() { "https" } else { "http" };
+                vec![format!("{scheme}://{DEAD_ADDRESS}")]
+            };
         }
     }
 
@@ -178,6 +198,7 @@ fn a_loopback_url_is_only_listed_where_it_is_valid() {
             own: 1,
             urls: &[],
             has_address: |ip| ["10.0.0.1", "10.0.0.2"].contains(&&*ip.to_string()),
+            dead_voters: DeadVoters::WithoutUrl,
         };
         let url = format!("http://{origin}").parse().unwrap();
         machine.replace_loopback_urls(&mut listed, &Origin { url, is_local }, |id| id == 4);

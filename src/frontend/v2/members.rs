@@ -15,7 +15,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::MembersRoute;
 use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::member_list::{self, Origin};
+use crate::frontend::shared::member_list::{self, DeadVoters, Origin};
 use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::{BackendError, Handle, Member, MembersError};
@@ -62,7 +62,8 @@ pub(crate) async fn handle(
 
 /// Responds to `/v2/machines` with all client URLs. Clients of etcd 0.4 use it to find all members.
 pub(crate) fn machines(app: &App, headers: &HeaderMap, connection: &ConnectionState) -> Response {
-    let members = member_list::for_client(app, Origin::of(headers, connection).as_ref());
+    let members =
+        member_list::for_client(app, Origin::of(headers, connection).as_ref(), DeadVoters::WithoutUrl);
     let mut urls: Vec<&str> =
         members.iter().flat_map(|member| &member.client_urls).map(String::as_str).collect();
     urls.sort_unstable();
@@ -73,7 +74,7 @@ pub(crate) fn machines(app: &App, headers: &HeaderMap, connection: &ConnectionSt
 fn list(app: &App, origin: Option<&Origin>) -> Response {
     let mut out = BytesMut::new();
     out.put_slice(b"{\"members\":[");
-    for (at, member) in member_list::for_client(app, origin).iter().enumerate() {
+    for (at, member) in member_list::for_client(app, origin, DeadVoters::WithoutUrl).iter().enumerate() {
         if at > 0 {
             out.put_u8(b',');
         }

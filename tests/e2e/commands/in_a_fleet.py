@@ -103,6 +103,10 @@ def commands_and_page(ctx):
     expect(ctx.shell(own.prefix, f"quorate ctl move-leader {fleet.ids(frozen)[0]}", AS_ROOT)[0] != 0, "a frozen voter takes the lead")
     theirs = run(ctx, own, f"ETCDCTL_API=2 {ctx.programs['real-etcdctl']} cluster-health", 5)
     expect(f"member {fleet.ids(frozen)[0]} is unreachable" in theirs, f"etcd's etcdctl prints {theirs}")
+    theirs = run(ctx, own, f"{v3_directory()}/etcdctl --endpoints 127.0.0.1:4001 endpoint health --cluster", 1, {"ETCDCTL_USER": ROOT})
+    expect_equal((theirs.count("is healthy"), theirs.count("127.0.0.1:1 is unhealthy")), (3, 1), f"the verdicts in {theirs}")
+    # etcd's v2 client tries only one of the listed URLs for a delete.
+    expect("127.0.0.1:1\"" not in ctx.http("GET", f"{own.url}/v2/members").text, "v2 lists a URL that refuses connections")
 
     rows, problems, help_text = look_at_page(ctx, own, "3 of 4 members healthy.")
     for member in answering:

@@ -3,7 +3,8 @@
 use super::reconfiguration;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::gate;
-use crate::frontend::shared::{member_list, peer_urls};
+use crate::frontend::shared::member_list::{self, DeadVoters};
+use crate::frontend::shared::peer_urls;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::member::{Consistency, Handle, Member, MembersError};
@@ -38,7 +39,10 @@ fn render(Member { id, name, peer_urls, client_urls, learner }: Member) -> pb::M
 }
 
 fn members(call: &Call) -> Vec<pb::Member> {
-    member_list::for_client(&call.app, call.origin.as_deref()).into_iter().map(render).collect()
+    member_list::for_client(&call.app, call.origin.as_deref(), DeadVoters::AtDeadAddress)
+        .into_iter()
+        .map(render)
+        .collect()
 }
 
 fn check_urls(urls: &[String]) -> Result<Vec<String>> {
