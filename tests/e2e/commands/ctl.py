@@ -366,7 +366,10 @@ def snapshot(ctx):
     directory.mkdir()
     path = directory / "s.db"
     succeed(ctx, "put a " + "x" * 100_000, env)
-    expect(succeed(ctx, f"snapshot save {path}", env).startswith(f"Snapshot saved at {path}\n"), "no confirmation")
+    done = ctx.run(*ours(ctx), "snapshot", "save", path, env=env)
+    expect(done.returncode == 0 and done.stdout.startswith(f"Snapshot saved at {path}\n") and "lacks" not in done.stderr, done)
+    succeed(ctx, "role add reader", env)
+    expect("lacks 0 users and 1 roles" in ctx.run(*ours(ctx), "snapshot", "save", path, env=env).stderr, "no warning about the role")
     expect_equal(ctx.run(v3_directory() / "etcdutl", "snapshot", "status", path).returncode, 0, "etcdutl")
     expect_equal(path.stat().st_mode & 0o777, 0o600, "the mode of the file")
     saved = path.read_bytes()

@@ -118,7 +118,9 @@ async fn warn_of_omitted_users(cluster: &Cluster) -> Result {
         return Ok(());
     }
     let users = cluster.call(USER_LIST, &()).await?.decode::<pb::AuthUserListResponse>()?.users.len();
-    let roles = cluster.call(ROLE_LIST, &()).await?.decode::<pb::AuthRoleListResponse>()?.roles.len();
+    let roles = cluster.call(ROLE_LIST, &()).await?.decode::<pb::AuthRoleListResponse>()?.roles;
+    // Every cluster has this role.
+    let roles = roles.iter().filter(|name| *name != "root").count();
     if users + roles > 0 {
         print_warning(&omission_warning("snapshot", &format!("{users} users and {roles} roles")));
     }
