@@ -28,6 +28,11 @@ pub(crate) fn shown_in(headers: &HeaderMap) -> Option<HistoryId> {
     })
 }
 
+/// Whether a response has the header, which proves that a member has sent it.
+pub(crate) fn is_shown(headers: &HeaderMap) -> bool {
+    headers.contains_key(BOOTSTRAP)
+}
+
 /// Adds a member's history to the headers of a response.
 pub(crate) fn show(own: Option<HistoryId>, headers: &mut HeaderMap) {
     let value = own.map_or(HeaderValue::from_static("none"), |HistoryId { bootstrap, latest }| {
@@ -60,7 +65,7 @@ impl Expected {
 
     /// Whether the headers of the response show that the member has not executed the request.
     pub(crate) fn is_refused(self, headers: &HeaderMap) -> bool {
-        headers.contains_key(BOOTSTRAP) && !self.admits(shown_in(headers))
+        is_shown(headers) && !self.admits(shown_in(headers))
     }
 }
 

@@ -6,6 +6,9 @@ use reqwest::redirect::{Action, Attempt, Policy};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// What a member says if it refuses a connection. Clients look for this text.
+pub(crate) const TOO_MANY_CONNECTIONS: &str = "the member has too many connections";
+
 /// The wait for a lookup ends this long before the connect timeout, so that the error names the lookup.
 const LOOKUP_MARGIN: Duration = Duration::from_millis(100);
 

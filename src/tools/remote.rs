@@ -2,7 +2,7 @@
 
 use super::tool::Failure;
 use crate::net::backoff::Backoff;
-use crate::net::body;
+use crate::net::{body, bootstrap};
 use crate::tools::connection::ConnectionArgs;
 use crate::v2_client::Client;
 use crate::v2_client::FailureKind;
@@ -30,6 +30,8 @@ pub(crate) struct Unserved {
     reason: String,
     /// Whether a certificate or a TLS setting is wrong.
     pub(super) is_tls_mistake: bool,
+    /// Whether no member would send the response, so that it comes from a proxy.
+    is_foreign: bool,
 }
 
 impl Unserved {
@@ -87,7 +89,7 @@ impl Remote {
     }
 
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
-        Unserved { endpoint: self.endpoint.clone(), status, reason, is_tls_mistake: false }
+        Unserved { endpoint: self.endpoint.clone(), status, reason, is_tls_mistake: false, is_foreign: false }
     }
 
     /// Sends a request to the present member, and waits at most `wait` for the head of a success.
@@ -112,6 +114,7 @@ impl Remote {
         if status.is_success() {
             return Ok(response);
         }
+        let is_foreign = !bootstrap::is_shown(response.headers());
         let body = self.body(response).await?;
         let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
         let reason = match json["message"].as_str() {
@@ -122,7 +125,7 @@ impl Remote {
             None if status == StatusCode::NOT_FOUND => "it is an etcd, which lacks this feature".to_owned(),
             None => format!("{status}: {}", String::from_utf8_lossy(&body[..body.len().min(200)]).trim()),
         };
-        Err(self.unserved(Some(status), reason))
+        Err(Unserved { is_foreign, ..self.unserved(Some(status), reason) })
     }
 
     /// The next piece of a response; `None` at its end.
@@ -145,9 +148,10 @@ impl Remote {
             };
             attempts += 1;
             let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
-            // The other members get one chance, because only this one may have a wrong certificate.
+            // The other members get one chance, because only this one may have a wrong certificate or a broken proxy.
             match served {
                 Err(error) if error.is_tls_mistake && attempts >= self.members() => return Err(error),
+                Err(error) if error.is_foreign && attempts < self.members() => {}
                 Err(error) if !(error.is_final() || (is_late && attempts >= self.members())) => {}
                 served => return served,
             }

@@ -1,5 +1,6 @@
 //! Errors of the client.
 
+use crate::net::http::TOO_MANY_CONNECTIONS;
 use crate::net::target_member::{Addressee, NOT_ASKED};
 use reqwest::header::HeaderMap;
 use reqwest::{StatusCode, Url};
@@ -30,7 +31,7 @@ pub struct ApiError {
 /// The reason why an endpoint returned no usable response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The connection failed, so the request was not sent.
+    /// The connection failed or was refused, so the request was not executed.
     Connect,
     /// The client or the endpoint did not accept the certificate of the other side, so the request was not
     /// executed.
@@ -49,7 +50,7 @@ pub enum FailureKind {
     Timeout,
     /// Status 500 or 503: the member has no leader, or could not reach a quorum in time.
     NoLeader,
-    /// Another 5xx status, or a redirect that was not followed.
+    /// Another 5xx status, a redirect that was not followed, or a response that no member would send.
     Status(u16),
 }
 
@@ -80,6 +81,19 @@ impl EndpointError {
         };
         let cause = serde_json::from_slice::<ApiError>(body).ok().map(|error| error.cause);
         Some(Self { endpoint: endpoint.to_owned(), kind, text, cause })
+    }
+
+    /// The failure if a member has no room for the connection; `None` for any other response.
+    pub(super) fn from_full_member(endpoint: &str, status: StatusCode, body: &[u8]) -> Option<Self> {
+        let message = || serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+        let is_refusal =
+            status == StatusCode::SERVICE_UNAVAILABLE && message()["message"] == TOO_MANY_CONNECTIONS;
+        is_refusal.then(|| Self {
+            endpoint: endpoint.to_owned(),
+            kind: FailureKind::Connect,
+            text: format!("{endpoint}: {TOO_MANY_CONNECTIONS}"),
+            cause: None,
+        })
     }
 
     /// The failure if a server that requires TLS refuses a plain request; `None` for any other response.
@@ -114,6 +128,16 @@ impl EndpointError {
         };
         let kind = FailureKind::Status(StatusCode::BAD_GATEWAY.as_u16());
         Some(Self { endpoint: endpoint.to_owned(), kind, text, cause: None })
+    }
+
+    /// The failure for a response that no member would send.
+    pub(super) fn foreign(endpoint: &str, status: StatusCode) -> Self {
+        Self {
+            endpoint: endpoint.to_owned(),
+            kind: FailureKind::Status(status.as_u16()),
+            text: format!("client: endpoint {endpoint} responds with status {status}, but not as a member"),
+            cause: None,
+        }
     }
 
     pub(super) fn timeout(endpoint: &str) -> Self {

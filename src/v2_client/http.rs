@@ -1,7 +1,8 @@
 //! HTTP requests and responses, independent of the endpoint.
 
-use super::error::{ApiError, Error};
+use super::error::{ApiError, EndpointError, Error};
 use super::types::Response;
+use crate::net::bootstrap;
 use crate::text::deep_json;
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
@@ -79,6 +80,25 @@ impl HttpResponse {
     /// The number in a header; 0 if the header is missing.
     pub(super) fn header_number(&self, name: &str) -> u64 {
         self.header(name).parse().unwrap_or(0)
+    }
+
+    /// Returns a failure if no member would send this response, as when a proxy has lost its member and answers 404.
+    pub(super) fn foreign_to(&self, request: &Request) -> Option<EndpointError> {
+        let is_from_member = bootstrap::is_shown(&self.headers)
+            || ["x-etcd-cluster-id", "x-etcd-index"].iter().any(|name| self.headers.contains_key(*name))
+            || self.has_body_of_member();
+        let is_foreign = request.path.starts_with("/v2/") && !is_from_member;
+        is_foreign.then(|| EndpointError::foreign(&self.endpoint, self.status))
+    }
+
+    /// A proxy may remove the headers of a member.
+    fn has_body_of_member(&self) -> bool {
+        if !self.status.is_success() {
+            return serde_json::from_slice::<ApiError>(&self.body).is_ok();
+        }
+        self.status == StatusCode::NO_CONTENT
+            || self.body.starts_with(b"{")
+            || self.header("content-type").starts_with("application/json")
     }
 
     /// The error for a response that is not one of the v2 API.

@@ -174,6 +174,30 @@ async fn a_failed_endpoint_is_not_used_while_another_one_responds() {
 }
 
 #[tokio::test]
+async fn an_endpoint_that_answers_as_no_member_would_is_left() {
+    const PAGES: [&[Reply]; 3] = [
+        &[Answer(404, "", r#"{"message":"no route"}"#)],
+        &[Answer(401, "", "")],
+        &[Answer(200, "", "<html>")],
+    ];
+    for page in PAGES {
+        let (proxy, member) = (Server::start(page).await, Server::start(&[FOUND]).await);
+        let client = builder().build([&proxy.url, &member.url]).unwrap();
+        client.get("a", &get()).await.unwrap();
+        client.get("a", &get()).await.unwrap();
+        assert_eq!((proxy.lines().len(), member.lines().len()), (1, 2));
+    }
+
+    // This proxy passes the check on, and may have passed the write on too.
+    let (proxy, member) = (Server::start(&[FOUND, Answer(404, "", "")]).await, Server::start(&[FOUND]).await);
+    let client = builder().build([&proxy.url, &member.url]).unwrap();
+    let error = client.set("a", "1", &SetOptions::default()).await.unwrap_err();
+    assert!(matches!(error, Error::InvalidResponse { .. }) && member.lines().is_empty(), "{error:?}");
+    client.set("a", "1", &SetOptions::default()).await.unwrap();
+    assert_eq!(proxy.lines().len(), 2);
+}
+
+#[tokio::test]
 async fn the_error_lists_the_failure_of_each_endpoint() {
     let server = Server::start(&[NO_LEADER]).await;
     let broken = Server::start(&[Answer(502, "", "")]).await;

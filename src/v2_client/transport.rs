@@ -138,6 +138,7 @@ impl Transport {
         let order = self.endpoints.failover.order(endpoints.len());
         let mut waiting: VecDeque<&Url> = order.map(|at| &endpoints[at]).collect();
         let (mut failures, added) = (Vec::new(), OnceLock::new());
+        let mut foreign = Vec::new();
         while let Some(endpoint) = waiting.pop_front() {
             let (has_choice, sent) = (!waiting.is_empty(), Instant::now());
             let unfit = if has_choice && request.is_sent_once() { self.check(endpoint).await? } else { None };
@@ -152,6 +153,14 @@ impl Transport {
                 (None, _) => attempt.await,
             };
             let failure = match outcome? {
+                Ok(response) if let Some(failure) = response.foreign_to(request) => {
+                    if request.is_sent_once() {
+                        self.leave(&failure.endpoint);
+                        return Ok(response);
+                    }
+                    foreign.push(response);
+                    failure
+                }
                 Ok(response) => {
                     if has_choice && request.is_sent_once() {
                         *self.last_write() = Some((endpoint.clone(), sent));
@@ -184,6 +193,12 @@ impl Transport {
                 waiting.extend(latest.iter().filter(is_new));
             }
         }
+        // If no member has answered, the caller may know what such a response means: an old etcd lacks some paths.
+        if failures.iter().filter(|failure| !failure.is_connection()).count() == foreign.len()
+            && let Some(response) = foreign.pop()
+        {
+            return Ok(response);
+        }
         if failures.is_empty() { Err(Error::NoEndpoints) } else { Err(Error::Cluster(failures)) }
     }
 
@@ -196,7 +211,8 @@ impl Transport {
         let read =
             Request { query: "quorum=true".to_owned(), ..Request::get(encode::key_url_path(CHECK_KEY)) };
         Ok(match Box::pin(self.send(endpoint, &request_url(endpoint, &read), &read, true)).await? {
-            Ok(response) => EndpointError::from_status(&response.endpoint, response.status, &response.body),
+            Ok(response) => EndpointError::from_status(&response.endpoint, response.status, &response.body)
+                .or_else(|| response.foreign_to(&read).filter(|_| !response.status.is_redirection())),
             Err(failure) => Some(failure),
         })
     }
@@ -397,7 +413,9 @@ impl Transport {
                 });
             }
         };
-        if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body) {
+        if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body)
+            .or_else(|| EndpointError::from_full_member(endpoint, status, &body))
+        {
             return Ok(Err(failure));
         }
         if let Some(addressee) = self.settings.addressee

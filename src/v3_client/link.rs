@@ -1,16 +1,18 @@
-//! One gRPC connection to one member.
+//! The gRPC connection to one member, and further ones if it allows too few streams for all watches.
 //!
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
 use crate::history::HistoryId;
 use crate::net::bootstrap::{self, Expected};
+use crate::net::http::TOO_MANY_CONNECTIONS;
 use crate::net::resolver;
 use crate::net::target_member;
 use crate::net::tcp;
 use crate::tls::ClientTls;
 use crate::v2_client::Endpoints;
 use bytes::{Buf as _, Bytes};
+use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
@@ -23,11 +25,11 @@ use reqwest::Url;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::codec::{DecodeBuf, Decoder};
@@ -49,12 +51,27 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The largest response that a member sends, in bytes. A lower limit would lose the result of a write.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
+/// What a client of HTTP/2 sends first.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A connection. Each lasting call has a reference to it, so their number is the number of references.
+type Sender = Arc<SendRequest<Body>>;
+
+/// Sends the requests of a [`Sender`] while it is polled.
+type Connection = http2::Connection<TokioIo<Box<dyn Socket>>, Body, TokioExecutor>;
+
 pub(super) struct Link {
     pub(crate) endpoint: Url,
     /// Counts the connections that the client has used. It is 0 before this one is chosen.
     pub(super) number: u64,
     endpoints: Arc<Endpoints>,
-    sender: SendRequest<Body>,
+    sender: Sender,
+    /// How many watches and other lasting calls a connection takes.
+    lasting_max: usize,
+    /// The connections for the lasting calls that do not fit into `sender`. Each ends with its last call.
+    further: Mutex<Vec<Weak<SendRequest<Body>>>>,
+    tls: Option<TlsConnector>,
+    connect_timeout: Duration,
     is_left: AtomicBool,
     /// What the member has shown first.
     history_id: OnceLock<HistoryId>,
@@ -84,6 +101,15 @@ impl Unreachable {
     }
 }
 
+/// The source of a [`Status`] that stands for a response that no member would send.
+#[derive(Debug, thiserror::Error)]
+#[error("the response is not gRPC")]
+struct Foreign;
+
+fn is_foreign(status: &Status) -> bool {
+    std::error::Error::source(status).is_some_and(<dyn std::error::Error>::is::<Foreign>)
+}
+
 /// Why a call has no response.
 pub(crate) enum Failure {
     /// The TLS settings of the client are invalid.
@@ -108,28 +134,57 @@ impl Link {
     ) -> Result<Self, Unreachable> {
         let socket =
             connect(endpoint, tls.as_ref(), timeout).await.map_err(|error| unavailable(endpoint, &error))?;
-        let text = match handshake(socket).await {
-            Ok(sender) => {
-                let (endpoint, endpoints) = (endpoint.clone(), Arc::clone(endpoints));
-                let (is_left, history_id) = (AtomicBool::new(false), OnceLock::new());
-                let link = Self { endpoint, number: 0, endpoints, sender, is_left, history_id };
-                let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
-                match link.send(&check, None).await {
-                    // The member has responded, but belongs to another cluster.
-                    Err(Failure::NotSent(refusal)) if link.is_left.load(Ordering::Relaxed) => {
-                        return Err(refusal);
-                    }
-                    Err(Failure::NotSent(unreachable)) => unreachable.text,
-                    Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
-                        status.message().to_owned()
-                    }
-                    // A proxy may not know this method.
-                    _ => return Ok(link),
-                }
+        let (sender, connection) = match handshake(socket).await {
+            Ok(parts) => parts,
+            Err(error) => {
+                let text = describe(endpoint, &error);
+                return Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await);
             }
-            Err(error) => describe(endpoint, &error),
         };
-        Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await)
+        let link = Self {
+            endpoint: endpoint.clone(),
+            number: 0,
+            endpoints: Arc::clone(endpoints),
+            sender,
+            lasting_max: usize::MAX,
+            further: Mutex::default(),
+            tls,
+            connect_timeout: timeout,
+            is_left: AtomicBool::new(false),
+            history_id: OnceLock::new(),
+        };
+
+        // The limit of streams arrives before the first response, and only `connection` shows it.
+        let (checked, streams_max) = match select(Box::pin(link.check()), Box::pin(connection)).await {
+            Either::Left((checked, connection)) => {
+                let streams_max = connection.current_max_send_streams();
+                tokio::spawn(connection);
+                (checked, streams_max)
+            }
+            Either::Right((_, check)) => (check.await, usize::MAX),
+        };
+        let text = match checked {
+            // The member has responded, but belongs to another cluster.
+            Err(Failure::NotSent(refusal)) if link.is_left.load(Ordering::Relaxed) => return Err(refusal),
+            Err(Failure::NotSent(unreachable)) => unreachable.text,
+            Err(Failure::Sent(status)) if is_foreign(&status) => {
+                return Err(Unreachable::new(status.message().to_owned()));
+            }
+            Err(Failure::Sent(status)) if status.code() == Code::Unavailable => status.message().to_owned(),
+            // A quarter of the streams stays free for renewals and other short calls.
+            _ => return Ok(Self { lasting_max: streams_max - streams_max / 4, ..link }),
+        };
+        Err(Box::pin(rejected(endpoint, link.tls.as_ref(), timeout, &text)).await)
+    }
+
+    async fn check(&self) -> Result<(), Failure> {
+        let health = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
+        match self.send(&health, None).await {
+            Err(Failure::Sent(status)) if is_foreign(&status) => {}
+            checked => return checked.map(drop),
+        }
+        // A proxy may pass on only etcd's own services. A member refuses this read at once, because it has no key.
+        self.send(&Call::new("/etcdserverpb.KV/Range", Kind::Repeatable, &()), None).await.map(drop)
     }
 
     /// What the member has shown. `None` for an etcd.
@@ -161,6 +216,49 @@ impl Link {
             _ = self.history_id.set(shown);
         }
         Ok(())
+    }
+
+    /// Returns a connection with room for a lasting call. At a proxy's limit of streams, a call would wait for ever.
+    async fn lasting_sender(&self) -> Result<Sender, Failure> {
+        let mut further = self.further.lock().await;
+        further.retain(|sender| sender.strong_count() > 0);
+        if Arc::strong_count(&self.sender) <= self.lasting_max {
+            return Ok(Arc::clone(&self.sender));
+        }
+        let with_room = further.iter().filter(|sender| sender.strong_count() < self.lasting_max);
+        if let Some(sender) = with_room.filter_map(Weak::upgrade).find(|sender| !sender.is_closed()) {
+            return Ok(sender);
+        }
+
+        let failed =
+            |error: &(dyn std::error::Error + 'static)| Failure::NotSent(unavailable(&self.endpoint, error));
+        // A frozen member would never finish the TLS handshake.
+        let socket = connect(&self.endpoint, self.tls.as_ref(), self.connect_timeout);
+        let socket = tokio::time::timeout(self.connect_timeout.saturating_add(PING_TIMEOUT), socket).await;
+        let socket = socket.unwrap_or_else(|late| Err(late.into()));
+        let (sender, connection) =
+            handshake(socket.map_err(|error| failed(&error))?).await.map_err(|error| failed(&error))?;
+        tokio::spawn(connection);
+        further.push(Arc::downgrade(&sender));
+        Ok(sender)
+    }
+
+    /// Returns the error for a response that is not one of gRPC.
+    fn http_error(&self, status: StatusCode, headers: &hyper::HeaderMap) -> Option<Status> {
+        let is_grpc =
+            headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        if status == StatusCode::OK && is_grpc {
+            return None;
+        }
+        let text = format!("{} responds with status {status}", origin(&self.endpoint));
+        // A proxy may deny a method on purpose. That is final if there is nobody else to ask.
+        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        if bootstrap::is_shown(headers) || (is_denied && self.endpoints.urls().len() == 1) {
+            return Some(Status::new(code_of(status), text));
+        }
+        let mut error = Status::unavailable(format!("{text}, but not as a member"));
+        error.set_source(Arc::new(Foreign));
+        Some(error)
     }
 
     /// Returns the first response, and the later ones.
@@ -195,14 +293,16 @@ impl Link {
         }
         let request = request.body(Body::new(StreamBody::new(frames)));
         let request = request.map_err(|error| Failure::NotSent(unavailable(&self.endpoint, &error)))?;
-        let response =
-            self.sender.clone().try_send_request(request).await.map_err(|mut failed| {
-                match failed.take_message() {
-                    Some(_) => Failure::NotSent(unavailable(&self.endpoint, &failed.into_error())),
-                    None => {
-                        Failure::Sent(Status::unavailable(describe(&self.endpoint, &failed.into_error())))
-                    }
-                }
+        let sender = match call.kind {
+            Kind::Watch | Kind::Stream => Some(Box::pin(self.lasting_sender()).await?),
+            Kind::Repeatable | Kind::Write | Kind::Login => None,
+        };
+        let response = SendRequest::clone(sender.as_ref().unwrap_or(&self.sender))
+            .try_send_request(request)
+            .await
+            .map_err(|mut failed| match failed.take_message() {
+                Some(_) => Failure::NotSent(unavailable(&self.endpoint, &failed.into_error())),
+                None => Failure::Sent(Status::unavailable(describe(&self.endpoint, &failed.into_error()))),
             })?;
         self.observe(expected, response.headers())?;
         if call.addressee.is_some_and(|addressee| !addressee.has_answered(response.headers())) {
@@ -212,9 +312,8 @@ impl Link {
         if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
             return Err(Failure::Sent(status));
         }
-        if response.status() != StatusCode::OK {
-            let text = format!("{} responds with status {}", origin(&self.endpoint), response.status());
-            return Err(Failure::Sent(Status::new(code_of(response.status()), text)));
+        if let Some(status) = self.http_error(response.status(), response.headers()) {
+            return Err(Failure::Sent(status));
         }
         let endpoint = self.endpoint.clone();
         let has_data = Arc::new(AtomicBool::new(false));
@@ -227,7 +326,7 @@ impl Link {
         let responses =
             Streaming::new_response(Undecoded, body, StatusCode::OK, None, Some(RESPONSE_BYTES_MAX));
         let responses = responses.map(move |response| {
-            let _ = &wanted; // it is dropped with the responses
+            let _ = (&wanted, &sender); // they are dropped with the responses
             response
         });
         call.receive(responses.boxed()).await.map_err(|status| {
@@ -239,7 +338,7 @@ impl Link {
     }
 }
 
-/// The meaning of a response that comes from a proxy, by gRPC's "HTTP to gRPC Status Code Mapping".
+/// The meaning of an HTTP status, by gRPC's "HTTP to gRPC Status Code Mapping".
 fn code_of(status: StatusCode) -> Code {
     match status.as_u16() {
         400 => Code::Internal,
@@ -296,7 +395,7 @@ async fn secure(
     Ok(Box::new(Box::pin(tls.connect(name, socket)).await?))
 }
 
-async fn handshake(socket: Box<dyn Socket>) -> hyper::Result<SendRequest<Body>> {
+async fn handshake(socket: Box<dyn Socket>) -> hyper::Result<(Sender, Connection)> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -305,8 +404,7 @@ async fn handshake(socket: Box<dyn Socket>) -> hyper::Result<SendRequest<Body>> 
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     let (sender, connection) = Box::pin(builder.handshake(TokioIo::new(socket))).await?;
-    tokio::spawn(connection);
-    Ok(sender)
+    Ok((Arc::new(sender), connection))
 }
 
 /// Puts the prefix of gRPC before a message: no compression, and the length.
@@ -321,21 +419,29 @@ pub(crate) fn origin(endpoint: &Url) -> String {
     if endpoint.has_host() { endpoint.origin().ascii_serialization() } else { endpoint.to_string() }
 }
 
-/// Finds out why a new connection has ended.
+/// Finds out why a new connection has ended, from the first bytes that a second one gets.
 ///
 /// With TLS 1.3, a client learns only after the handshake that its certificate was refused. The
-/// reason is lost if it has written meanwhile, so a second connection only reads.
+/// reason is lost if it has written meanwhile, so that connection only reads.
 async fn rejected(endpoint: &Url, tls: Option<&TlsConnector>, timeout: Duration, text: &str) -> Unreachable {
-    if tls.is_none() {
-        // A peer port with a cluster secret ends the connection in the same way.
-        let advice =
-            "if it uses TLS, its URL begins with https://. If it is a peer port, use the client port";
-        return Unreachable::new(format!("{text}; {advice}"));
-    }
-    let read = async { connect(endpoint, tls, timeout).await?.read_u8().await };
+    let read = async {
+        let (mut socket, mut bytes) = (connect(endpoint, tls, timeout).await?, Vec::with_capacity(1024));
+        if tls.is_none() {
+            socket.write_all(PREFACE).await?;
+        }
+        socket.read_buf(&mut bytes).await?;
+        io::Result::Ok(bytes)
+    };
     match tokio::time::timeout(timeout, read).await {
+        Ok(Ok(bytes)) if String::from_utf8_lossy(&bytes).contains(TOO_MANY_CONNECTIONS) => {
+            Unreachable::new(format!("{}: {TOO_MANY_CONNECTIONS}", origin(endpoint)))
+        }
         Ok(Err(error)) if crate::tls::explain(&error).is_some() => unavailable(endpoint, &error),
-        _ => Unreachable::new(format!("{text}; it may require another client certificate")),
+        _ if tls.is_some() => Unreachable::new(format!("{text}; it may require another client certificate")),
+        // A peer port with a cluster secret ends the connection in the same way.
+        _ => Unreachable::new(format!(
+            "{text}; if it uses TLS, its URL begins with https://. If it is a peer port, use the client port"
+        )),
     }
 }
 

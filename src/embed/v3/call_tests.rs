@@ -94,8 +94,10 @@ async fn a_write_whose_response_is_too_large_for_the_client_may_have_been_applie
     tokio::spawn(async move {
         let mut connection = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
         while let Some(Ok((_, mut responder))) = connection.accept().await {
+            let head =
+                hyper::Response::builder().header("content-type", "application/grpc").body(()).unwrap();
+            let mut body = responder.send_response(head, false).unwrap();
             // The prefix of a message of 3 GiB.
-            let mut body = responder.send_response(hyper::Response::new(()), false).unwrap();
             body.send_data(Bytes::from_static(&[0, 0xc0, 0, 0, 0]), true).unwrap();
         }
     });

@@ -264,3 +264,7 @@ impl fmt::Debug for Watch {
         f.debug_struct("Watch").field("revision", &self.revision()).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+#[path = "watch_tests.rs"]
+mod tests;

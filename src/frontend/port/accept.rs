@@ -1,6 +1,7 @@
 //! The listener: accepts connections, limits their number, and shuts them down.
 
 use super::connection;
+use super::refusal::Refusals;
 use super::slots::Slots;
 use crate::frontend::shared::affinity::CoreRuntime;
 use crate::frontend::shared::app::App;
@@ -18,7 +19,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::{TcpStream, UnixListener};
+use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 
 /// File descriptors that clients cannot use. They are for files and for connections with other
@@ -170,6 +171,7 @@ async fn accept(
     let own_slots = is_monitor
         .then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.timeouts.header_timeout)));
     let slots = own_slots.as_ref().unwrap_or(slots);
+    let refusals = Refusals::new(tls.clone(), is_tls_optional, Arc::clone(&app.client_memory));
     loop {
         let (socket, address) = match entrance.accept().await {
             Ok(accepted) => accepted,
@@ -205,9 +207,7 @@ async fn accept(
                 if log_limit.allows() {
                     tracing::warn!(%address, ?full, "refused a client, because there are too many connections");
                 }
-                if let (Socket::Left(socket), None) = (&socket, &*tls) {
-                    reject(socket); // a client with TLS cannot read a plain response
-                }
+                refusals.refuse(socket);
             }
         }
     }
@@ -223,13 +223,4 @@ async fn pause_after(error: &io::Error) {
     }
     tracing::warn!(%error, "cannot accept client connections");
     tokio::time::sleep(PAUSE).await;
-}
-
-/// Responds to a client that exceeds the maximum number of connections.
-fn reject(socket: &TcpStream) {
-    const FULL: &[u8] =
-        b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-    if socket.try_write(FULL).is_err() {
-        tracing::debug!("rejected a connection without a response");
-    }
 }

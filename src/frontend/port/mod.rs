@@ -1,6 +1,6 @@
 //! The client port.
 //!
-//! `accept` contains the listener, `slots` the limit of connections, `connection` the lifecycle of
+//! `accept` contains the listener, `slots` and `refusal` the limit of connections, `connection` the lifecycle of
 //! a connection, `stream` the timeouts of its socket, and `detached` the watches that are served
 //! without hyper. `probe` finds clients that no longer wait for a response. `http2` serves the
 //! connections with HTTP/2. `dispatch` passes each request to its handler. `other_member` and `passed` are the two
@@ -18,6 +18,7 @@ mod other_bootstrap;
 mod other_member;
 pub(super) mod passed;
 mod probe;
+mod refusal;
 mod rights;
 mod slots;
 pub(super) mod stream;

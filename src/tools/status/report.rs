@@ -4,6 +4,7 @@ use crate::frontend::advice;
 pub(super) use crate::frontend::status_document::ListedMember as Listed;
 use crate::frontend::status_document::MemberStatus;
 use crate::history::{HistoryId, Relation};
+use crate::net::http::TOO_MANY_CONNECTIONS;
 use crate::net::url::HttpUrl;
 use crate::server::{NO_MEMBER_YET, OTHER_ADDRESS};
 use crate::text::printable;
@@ -188,6 +189,8 @@ impl Report {
             let remedy = if reasons.iter().any(|reason| reason.contains(advice::USERS_UNKNOWN)) {
                 "It has not got the keys yet, so ask another machine. After a recovery, see \"If the recovered member \
                  is lost\" (repair.md)."
+            } else if reasons.iter().any(|reason| reason.contains(TOO_MANY_CONNECTIONS)) {
+                "Find the program that keeps them open, or raise the member's limits (limits.md)."
             } else {
                 "Check --endpoints, the certificates and the password, and whether the members run."
             };

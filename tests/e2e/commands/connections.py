@@ -4,7 +4,7 @@ import re
 import time
 
 from support.checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
-from support.cluster import free_port
+from support.cluster import connect, free_port
 from support.programs import start
 
 PATIENCE = 60
@@ -64,24 +64,25 @@ def use_the_certificates(ctx):
     expect_equal(tool.wait_for_exit(PATIENCE), 0, "the exit code of upgrade status")
 
 
-@check("connections-keep-alive-outlasts-an-outage")
-def keep_alive_outlasts_an_outage(ctx):
-    """The member is down for longer than the TTL, and still has the lease afterwards."""
-    (member,) = ctx.static_cluster(1)
-    ctl = [ctx.programs["quorate"], "ctl", "--endpoints", member.url]
-    lease = ctx.run(*ctl, "lease", "grant", "5").stdout.split()[1]
-    keeper = start(ctx, "keeper", *ctl, "lease", "keep-alive", lease)
-    eventually(lambda: "keepalived" in keeper.output(), PATIENCE, "the first renewal")
-    member.kill()
-    eventually(lambda: "still trying" in keeper.output() or not keeper.alive, PATIENCE, "the TTL has passed")
-    expect(keeper.alive, f"the command has ended with {keeper.output()!r}")
+@check("connections-beyond-the-limit", modes=("plain", "tls"))
+def beyond_the_limit(ctx):
+    """A program on the same machine has leaked its watches. Each tool names the cause."""
+    (member,) = ctx.static_cluster(1, extra=("-max-connections-per-address", 4))
 
-    renewals = keeper.output().count("keepalived")
-    member.start()
-    eventually(lambda: keeper.output().count("keepalived") > renewals, PATIENCE, "a renewal after the outage")
-    ctx.run(*ctl, "lease", "revoke", lease)
-    expect_equal(keeper.wait_for_exit(PATIENCE), 0, "the exit code")
-    expect("expired or revoked" in keeper.output(), f"the command says {keeper.output()!r}")
+    def leak():
+        watch = connect(member, PATIENCE)
+        ctx.cleanups.append(watch.close)
+        watch.request("GET", "/v2/keys/k?wait=true")
+        watch.response = watch.getresponse()
+        return watch.response.status == 200
+
+    for _ in range(4):
+        eventually(leak, PATIENCE, "a watch")
+    for line in ("v2 set /k v", "v2 get /k", "ctl put /k v --command-timeout 3s", "status", "health"):
+        tool, *arguments = line.split()
+        done = ctx.run(ctx.programs["quorate"], tool, "--endpoints", member.url, *arguments)
+        output = done.stdout + done.stderr
+        expect(done.returncode != 0 and "the member has too many connections" in output and "certificate" not in output, f"{line}: {done}")
 
 
 def expect_timeouts(ctx, lines):

@@ -11,7 +11,7 @@ def server_files(ctx):
     return [ctx.certificates.directory / "m1" / name for name in ("server.crt", "server.key")]
 
 
-def haproxy(ctx, member, alpn):
+def haproxy(ctx, member, alpn, rules=""):
     port, front, back = free_port(), "", "proto h2"
     if files := ctx.certificates:
         server, client = (
@@ -28,6 +28,7 @@ def haproxy(ctx, member, alpn):
             timeout client 60s
             timeout server 60s
             bind 127.0.0.1:{port} {front}
+            {rules}
             server member {member.address} {back}
 """
     start(ctx, f"haproxy{port}", find("haproxy"), "-db", "-f", write(ctx, f"haproxy{port}.cfg", config))
