@@ -9,17 +9,44 @@ use std::time::Duration;
 /// Reads `1.5h` as Go does, and also `10min`, `1d12h` or `2 weeks`. A negative duration counts as zero.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let text = text.trim();
-    // Only etcd's flags need signs, `.5s` and the Greek mu. Of these, `-1d` is no valid value.
+    // Only etcd's flags need signs, and `-1d` is no valid value of theirs.
     let is_go_unit = |c: char| !c.is_alphabetic() || "nuµμmsh".contains(c);
     let negative = text.strip_prefix('-').filter(|rest| rest.chars().all(is_go_unit));
-    let length = negative.or_else(|| text.strip_prefix('+')).unwrap_or(text).replace('μ', "µ");
-    let length = if length.starts_with('.') { format!("0{length}") } else { length };
-    match humantime::parse_duration(&length) {
+    let length = negative.or_else(|| text.strip_prefix('+')).unwrap_or(text);
+    match sum_of_terms(length) {
         _ if length == "0" => Ok(Duration::ZERO),
         _ if text.parse::<f64>().is_ok() => Err("it needs a unit, as in 10s or 10min"),
         _ if text.contains('M') => Err("M could mean minutes or months; write min, or a number of days"),
-        Ok(_) if negative.is_some() => Ok(Duration::ZERO),
-        parsed => parsed.map_err(|_| "it must be a time such as 30s, 10min or 1d12h"),
+        Some(_) if negative.is_some() => Ok(Duration::ZERO),
+        sum => sum.ok_or("it must be a time such as 30s, 10min or 1d12h"),
+    }
+}
+
+/// Adds up terms such as `1.5h`, each rounded down to nanoseconds. humantime only names the units, because
+/// it refuses most fractions.
+fn sum_of_terms(mut text: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let (number, rest) = text.split_at(text.find(|c| !matches!(c, '0'..='9' | '.'))?);
+        let rest = rest.trim_start();
+        let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));
+        let unit = humantime::parse_duration(&format!("1{}", unit.replace('μ', "µ"))).ok()?.as_nanos();
+
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
+            return None;
+        }
+        let whole: u64 = format!("0{whole}").parse().ok()?;
+        let fraction =
+            fraction.bytes().rev().fold(0, |sum, digit| (sum + u128::from(digit - b'0') * unit) / 10);
+        let nanos =
+            Some(u128::from(whole) * unit + fraction).filter(|nanos| *nanos <= Duration::MAX.as_nanos())?;
+        sum = sum.checked_add(Duration::from_nanos_u128(nanos))?;
+
+        text = rest.trim_start();
+        if text.is_empty() {
+            return Some(sum);
+        }
     }
 }
 
@@ -220,11 +247,37 @@ mod tests {
             ("1d12h", 129_600_000),
             ("1w", 604_800_000),
             ("2 hours", 7_200_000),
+            ("1h 30 min", 5_400_000),
+            ("0.1d", 8_640_000),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        for text in ["", "1", "s", "1x", "1s2", "1.2.3s", "-", "10M", "-1d"] {
+        for text in
+            ["", "1", "s", "1x", "1s2", "1.2.3s", "-", "10M", "-1d", "1 5s", "1. 5s", ".s", "1h-1s", "1e3s"]
+        {
             assert!(duration(text).is_err(), "{text}");
+        }
+        for text in ["18446744073709551616s", "18446744073709551615y", "18446744073709551615s1s"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    /// The numbers are those of Go's `time.ParseDuration`.
+    #[test]
+    fn fractions_of_durations() {
+        for (text, nanos) in [
+            ("0.333h", 1_198_800_000_000),
+            ("5.s", 5_000_000_000),
+            ("1m.5s", 60_500_000_000),
+            ("3.3333333333333335s", 3_333_333_333),
+            ("0.30000000000000004s", 300_000_000),
+            ("0.0001h", 360_000_000),
+            ("1.9ns", 1),
+            ("0.5s0.5s", 1_000_000_000),
+            ("0.100000000000000000000000000000000000000000h", 360_000_000_000),
+            ("2562047h47m16.854775807s", i64::MAX as u64),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_nanos(nanos)), "{text}");
         }
     }
 
