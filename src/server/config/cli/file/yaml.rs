@@ -2,7 +2,7 @@
 //!
 //! The loaders for serde would turn `007` into a number, and a name or a password must keep its spelling.
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
@@ -64,8 +64,7 @@ struct Loader<'a> {
 impl<'a> Loader<'a> {
     fn event(&mut self) -> Result<Event<'a>, String> {
         while let Some(next) = self.parser.next_event() {
-            let (event, span) =
-                next.map_err(|error| format!("{}: {}", error.marker().line(), error.info()))?;
+            let (event, span) = next.map_err(|error| explained(&error))?;
             self.line = span.start.line();
             if !matches!(event, Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd) {
                 return Ok(event);
@@ -131,6 +130,20 @@ impl<'a> Loader<'a> {
         };
         Err(format!("{}: the file has more than {limit}, including those of aliases", self.line))
     }
+}
+
+/// etcd reads some indentations that the YAML standard forbids, so their errors name the remedy.
+fn explained(error: &ScanError) -> String {
+    let remedy = match error.info() {
+        "invalid indentation" | "invalid indentation in flow construct" => {
+            ": inside [ ] or { }, indent each line further than the name of the setting, also the line with the closing bracket"
+        }
+        "invalid indentation in quoted scalar" => {
+            ": indent the following lines of this quoted text further than the name of the setting"
+        }
+        _ => "",
+    };
+    format!("{}: {}{remedy}", error.marker().line(), error.info())
 }
 
 /// `children` are keys and values in turn. The key `<<` adds the missing entries from other maps.

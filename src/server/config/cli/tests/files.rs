@@ -109,6 +109,23 @@ fn errors_name_the_line() {
     );
 }
 
+/// etcd reads these files. Each `^` marks where the error asks for an indentation.
+#[test]
+fn an_error_says_what_to_indent() {
+    let (brackets, quotes) =
+        ("also the line with the closing bracket", "the following lines of this quoted text");
+    for (text, line, remedy) in [
+        ("cors: [\n  \"http://a\",\n  \"http://b\"\n^]\n", 4, brackets),
+        ("cors: [\n^'http://a',\n^'http://b'\n^]\n", 2, brackets),
+        ("cors: [\n^http://a,\n^http://b\n^]\n", 2, brackets),
+        ("name: n\ninitial-cluster-token: \"a\n^b\"\n", 2, quotes),
+    ] {
+        let error = error_in(&text.replace('^', ""));
+        assert!(error.starts_with(&format!("f:{line}: ")) && error.contains(remedy), "{text}: {error}");
+        serve("-config-file f", &[], &[("f", &text.replace('^', "  "))]).unwrap();
+    }
+}
+
 #[test]
 fn flags_have_priority_over_the_file_and_the_file_over_variables() {
     let files: Pairs<'_> = &[("f", "name: in-file\nsnapshot-count: 7\ndata-dir:\n")];
