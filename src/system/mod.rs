@@ -47,6 +47,14 @@ mod calls {
         Ok(rustix::fs::syncfs(file)?)
     }
 
+    /// Fails for a descriptor that this process has opened for itself. An inherited one never closes on `exec`.
+    pub(crate) fn copy_inherited_descriptor(number: i32) -> io::Result<File> {
+        if uapi::fcntl_getfd(number)? & uapi::c::FD_CLOEXEC != 0 {
+            return Err(rustix::io::Errno::BADF.into());
+        }
+        Ok(std::os::fd::OwnedFd::from(uapi::fcntl_dupfd_cloexec(number, 0)?).into())
+    }
+
     /// Creates a file without a name that needs no writable disk.
     #[cfg(all(feature = "server", feature = "v3"))]
     pub(crate) fn memory_file() -> io::Result<File> {
@@ -141,6 +149,11 @@ mod calls {
 
     pub(crate) fn sync_file_system(_: &File) -> io::Result<()> {
         needs_linux()
+    }
+
+    /// On macOS, this name opens a copy.
+    pub(crate) fn copy_inherited_descriptor(number: i32) -> io::Result<File> {
+        File::options().write(true).open(format!("/dev/fd/{number}"))
     }
 
     pub(crate) fn memory_file() -> io::Result<File> {

@@ -3,17 +3,17 @@
 use super::target::{Target, directory_of, open_descriptor, open_stream, resolve};
 use crate::system::sync_file_system;
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use tempfile::TempPath;
 
 /// The mode of a file that only its owner can read.
 pub(crate) const PRIVATE: u32 = 0o600;
 
-/// A temporary name has random letters between these parts.
+/// A temporary name has a random number between these parts.
 const TEMPORARY_PREFIX: &str = ".quorate-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
@@ -40,7 +40,20 @@ pub(crate) struct OutputFile {
 struct Pending {
     path: PathBuf,
     if_exists: IfExists,
-    temporary: TempPath,
+    temporary: Temporary,
+}
+
+/// A name that is removed when this is dropped.
+///
+/// The crate `tempfile` would make it absolute. Under `sudo -u`, a user can often reach the working directory
+/// only by a relative path.
+#[derive(Debug)]
+struct Temporary(PathBuf);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.0);
+    }
 }
 
 impl OutputFile {
@@ -52,7 +65,7 @@ impl OutputFile {
             IfExists::Fail => Target::File(path.to_owned()),
         };
         let (file, pending) = match target {
-            Target::Descriptor(number, path) => (open_descriptor(number, &path)?, None),
+            Target::Descriptor(number) => (open_descriptor(number)?, None),
             Target::Stream(path) => (open_stream(&path)?, None),
             Target::File(path) => {
                 let (file, temporary) = create_temporary(directory_of(&path), mode)?;
@@ -82,9 +95,10 @@ impl OutputFile {
         }
         let Some(Pending { path, if_exists, temporary }) = pending else { return Ok(()) };
         match if_exists {
-            IfExists::Replace => temporary.persist(&path)?,
-            IfExists::Fail => rename_to_free_name(temporary, &path)?,
+            IfExists::Replace => fs::rename(&temporary.0, &path)?,
+            IfExists::Fail => give_free_name(&temporary.0, &path)?,
         }
+        drop(temporary);
 
         match File::open(directory_of(&path)) {
             // The user may write to this directory, but not read it.
@@ -116,22 +130,22 @@ impl Write for OutputFile {
     }
 }
 
-fn create_temporary(directory: &Path, mode: u32) -> io::Result<(File, TempPath)> {
-    let open = |name: &Path| OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(name);
-    // Unlike `tempfile_in`, this does not put the temporary name into the error.
-    let mut names = tempfile::Builder::new();
-    Ok(names.prefix(TEMPORARY_PREFIX).suffix(TEMPORARY_SUFFIX).make_in(directory, open)?.into_parts())
+fn create_temporary(directory: &Path, mode: u32) -> io::Result<(File, Temporary)> {
+    let path = directory.join(format!("{TEMPORARY_PREFIX}{:016x}{TEMPORARY_SUFFIX}", rand::random::<u64>()));
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(&path)?;
+    Ok((file, Temporary(path)))
 }
 
-fn rename_to_free_name(temporary: TempPath, path: &Path) -> io::Result<()> {
-    match temporary.persist_noclobber(path) {
-        // The file system has neither hard links nor `RENAME_NOREPLACE`. An empty file reserves the name.
-        Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => {
-            OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
-            Ok(failed.path.persist(path)?)
-        }
-        renamed => Ok(renamed?),
+/// NFS has no `RENAME_NOREPLACE`, and some file systems have no hard links either. There, an empty file
+/// reserves the name. Each of the three ways fails if the name is taken.
+fn give_free_name(temporary: &Path, path: &Path) -> io::Result<()> {
+    if renameat_with(CWD, temporary, CWD, path, RenameFlags::NOREPLACE).is_ok()
+        || fs::hard_link(temporary, path).is_ok()
+    {
+        return Ok(());
     }
+    OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
+    fs::rename(temporary, path)
 }
 
 /// Removes the temporary files that killed writers have left. No other process may write to `directory`.
@@ -141,7 +155,7 @@ pub(crate) fn remove_leftovers(directory: &Path) -> io::Result<()> {
         let name = entry?.file_name();
         if name.to_str().is_some_and(|it| it.starts_with(TEMPORARY_PREFIX) && it.ends_with(TEMPORARY_SUFFIX))
         {
-            std::fs::remove_file(directory.join(name))?;
+            fs::remove_file(directory.join(name))?;
         }
     }
     Ok(())

@@ -1,11 +1,11 @@
 //! Finds out what the name of an output file leads to.
 
 use super::kind;
+use crate::system::copy_inherited_descriptor;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, IsTerminal as _};
-use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -19,13 +19,14 @@ const LINKS_MAX: usize = 40;
 /// The mode bits of a directory such as `/tmp`: sticky, and writable for all.
 const SHARED_DIRECTORY: u32 = 0o1002;
 
-const OWNER_WRITES: u32 = 0o200;
+/// The last standard descriptor.
+const STDERR: i32 = 2;
 
 pub(super) enum Target {
     /// A regular file, or a free name. The path does not end with a link.
     File(PathBuf),
-    /// An open descriptor of this process, with its number and a path that opens it.
-    Descriptor(i32, PathBuf),
+    /// An open descriptor of this process.
+    Descriptor(i32),
     /// A pipe, a character device, or an open descriptor of another process.
     Stream(PathBuf),
 }
@@ -35,15 +36,15 @@ pub(super) enum Target {
 #[cfg(feature = "server")]
 pub(crate) fn is_stdout(path: &Path) -> bool {
     let same_as_stdout = |path: &Path| {
-        let (found, stdout) = (path.metadata().ok()?, stdout().ok()?.metadata().ok()?);
+        let (found, stdout) = (path.metadata().ok()?, copy_inherited_descriptor(1).ok()?.metadata().ok()?);
         // A script may discard both, and expect no text on standard error.
         Some(
             !found.file_type().is_char_device() && (found.dev(), found.ino()) == (stdout.dev(), stdout.ino()),
         )
     };
     match resolve(path) {
-        Ok(Target::Descriptor(1, _)) => true,
-        Ok(Target::Descriptor(_, path) | Target::Stream(path)) => same_as_stdout(&path) == Some(true),
+        Ok(Target::Descriptor(1)) => true,
+        Ok(Target::Descriptor(_) | Target::Stream(_)) => same_as_stdout(path) == Some(true),
         Ok(Target::File(_)) | Err(_) => false,
     }
 }
@@ -51,7 +52,7 @@ pub(crate) fn is_stdout(path: &Path) -> bool {
 /// Follows the links at the end of `path`.
 pub(super) fn resolve(path: &Path) -> io::Result<Target> {
     if path.as_os_str() == STDOUT {
-        return Ok(Target::Descriptor(1, "/dev/stdout".into()));
+        return Ok(Target::Descriptor(1));
     }
     let mut path = path.to_owned();
     for _ in 0..=LINKS_MAX {
@@ -92,14 +93,14 @@ fn names_directory(path: &Path) -> bool {
 fn descriptor(path: &Path) -> Option<Target> {
     let number = path.file_name()?.to_str()?.parse().ok()?;
     let named = directory_of(path);
-    // These names need no `/proc` for standard output.
+    // These names need no `/proc`.
     let own = ["/dev/fd", "/proc/self/fd", "/proc/thread-self/fd"].map(Path::new);
     if own.contains(&named) {
-        return Some(Target::Descriptor(number, path.to_owned()));
+        return Some(Target::Descriptor(number));
     }
     let directory = named.canonicalize().ok()?;
     if own.iter().any(|own| own.canonicalize().is_ok_and(|own| own == directory)) {
-        return Some(Target::Descriptor(number, path.to_owned()));
+        return Some(Target::Descriptor(number));
     }
     (directory.starts_with("/proc") && directory.ends_with("fd")).then(|| Target::Stream(path.to_owned()))
 }
@@ -116,22 +117,14 @@ fn check_owner(path: &Path, found: &Metadata) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
 }
 
-fn stdout() -> io::Result<File> {
-    Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
-}
-
-/// Standard output and error are copied, so they need no permission to open their file.
-pub(super) fn open_descriptor(number: i32, path: &Path) -> io::Result<File> {
-    let file = match number {
-        1 => stdout()?,
-        2 => io::stderr().as_fd().try_clone_to_owned()?.into(),
-        // The link has the access mode of its descriptor.
-        _ if is_own_descriptor(number) || path.symlink_metadata()?.mode() & OWNER_WRITES == 0 => {
-            return Err(Errno::BADF.into());
-        }
-        _ => return open_stream(path),
-    };
-    if was_closed(&file)? {
+/// Copies the descriptor. A socket cannot be opened again, and neither can a file that root has opened
+/// for another user.
+pub(super) fn open_descriptor(number: i32) -> io::Result<File> {
+    let file = copy_inherited_descriptor(number)?;
+    if !rustix::fs::fcntl_getfl(&file)?.intersects(OFlags::WRONLY | OFlags::RDWR) {
+        return Err(Errno::BADF.into());
+    }
+    if number <= STDERR && was_closed(&file)? {
         return Err(io::Error::other("the descriptor is closed; to discard the data, name /dev/null"));
     }
     unless_terminal(file)
@@ -144,14 +137,6 @@ fn was_closed(file: &File) -> io::Result<bool> {
     let is_null = found.file_type().is_char_device()
         && Path::new("/dev/null").metadata().is_ok_and(|null| null.rdev() == found.rdev());
     Ok(is_null && rustix::fs::fcntl_getfl(file)?.contains(OFlags::RDWR))
-}
-
-/// Whether this process has opened the descriptor for itself. An inherited one never closes on `exec`.
-fn is_own_descriptor(number: i32) -> bool {
-    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{number}")).unwrap_or_default();
-    let flags =
-        info.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
-    flags.is_some_and(|flags| flags & OFlags::CLOEXEC.bits() != 0)
 }
 
 /// Waits until a pipe has a reader.

@@ -71,6 +71,16 @@ fn a_descriptor_keeps_its_file_and_its_access_mode() {
 }
 
 #[test]
+fn a_socket_gets_the_data_if_it_was_inherited() {
+    let (mut reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
+    assert!(begin(format!("/dev/fd/{}", writer.as_raw_fd()).as_ref(), IfExists::Replace).is_err());
+    begin(&name_of(&writer), IfExists::Replace).unwrap().finish().unwrap();
+    let mut bytes = [0; 3];
+    reader.read_exact(&mut bytes).unwrap();
+    assert_eq!(&bytes, b"new");
+}
+
+#[test]
 fn a_pipe_is_read_only_as_a_stream() {
     let (reader, writer) = io::pipe().unwrap();
     begin(&name_of(&writer), IfExists::Replace).unwrap().finish().unwrap();

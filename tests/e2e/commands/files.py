@@ -225,6 +225,30 @@ def foreign_descriptors(ctx):
             expect(done.returncode != 0, f"a success without a file: {done}")
 
 
+@check("files-under-sudo", needs=[MOUNTS])
+def under_sudo(ctx):
+    """Another user works in a directory whose parent is closed, and writes to what root has opened."""
+    member, revision = prepare(ctx)
+    nobody, work = 65534, ctx.dir / "closed" / "work"
+    work.mkdir(parents=True)
+    os.chown(work, nobody, nobody)
+    work.parent.chmod(0o700)
+
+    def run(arguments, redirection=""):
+        # The binary may be in a closed directory too.
+        as_nobody = f'setpriv --reuid {nobody} --regid {nobody} --clear-groups /dev/fd/9 "$@" 9< {ctx.programs["quorate"]}'
+        done = ctx.run("bash", "-c", f"set -o pipefail; cd {work}; {as_nobody} {redirection}", "bash", *arguments, timeout=PATIENCE)
+        expect_equal(done.returncode, 0, f"the exit code of {done}")
+
+    for command in (["backup", *endpoints([member]), "--out"], ["ctl", *endpoints([member]), "snapshot", "save"]):
+        for name, redirection in (("out", ""), ("/dev/fd/3", "3> out"), ("/dev/fd/3", "3>&1 | cat > out")):
+            run([*command, name], redirection)
+            quorate(ctx, "check", work / "out", says="1 keys")
+            (work / "out").unlink()
+    run(["undo", "/", *endpoints([member]), "--to", revision, "--plan", "plan"])
+    expect_equal([path.name for path in work.iterdir()], ["plan"], "the files in the working directory")
+
+
 @check("files-that-commands-read")
 def read_files(ctx):
     member, revision = prepare(ctx)
