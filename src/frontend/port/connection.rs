@@ -25,6 +25,7 @@ use crate::frontend::shared::statistics::counters::ConnectionCount;
 use crate::tls::{HANDSHAKE_BYTE, RemoteCertificate, Socket, TlsPort};
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
+use hyper::body::Body as _;
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -218,7 +219,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) -> Detached {
-    stream.reset_buffers();
+    stream.attach();
     let cell = WatchCell::default();
     let upgrade = Mutex::new(None);
     let upgrade = || upgrade.lock().unwrap_or_else(PoisonError::into_inner);
@@ -227,6 +228,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         let cell = cell.for_request(&request);
         let mut request = request.map(Incoming::Http1);
         state.set_is_handling(true);
+        state.set_awaits_request_line(false);
         // Boxed, because hyper keeps the memory of this future as long as the connection exists.
         Box::pin(async move {
             if dispatch::is_dropped(app, &request) {
@@ -234,6 +236,8 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
             }
             let response = dispatch::respond(app, &mut request, state).await;
             state.set_is_handling(false);
+            // The rest of a body must never be taken for a request.
+            state.set_awaits_request_line(request.body().is_end_stream());
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 *upgrade() = Some(Box::new(request.into_parts().0));
             }
@@ -285,7 +289,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         }
     };
     let parts = connection.into_parts();
-    parts.io.into_inner().unread(&parts.read_buf);
+    parts.io.into_inner().detach(&parts.read_buf);
     upgrade().take().map_or(detached, Detached::Upgraded)
 }
 

@@ -22,6 +22,7 @@ mod refusal;
 mod rights;
 mod slots;
 pub(super) mod stream;
+mod target;
 
 pub use accept::serve;
 pub(crate) use accept::serve_with_sockets;

@@ -21,12 +21,16 @@
 //! socket with unread bytes resets the connection, and the client might lose the response to a
 //! request that the server did not read completely.
 //!
+//! If a request line needs [escaping](target), the stream holds it back, and asks for a new start of hyper.
+//! Only then is it certain where a request begins, because hyper has returned all bytes that it has not used.
+//!
 //! For speed, a request usually reads only the clock, and does not reset the read timer of the
 //! connection. So the timer may fire too early. It is then reset to the current deadline, or
 //! dropped if a response is pending, so a watcher has no timer.
 
 use super::large_head;
 use super::probe::Probe;
+use super::target;
 use crate::frontend::shared::affinity::Migrate;
 use crate::frontend::shared::client_memory::Waits;
 use crate::frontend::shared::state::{ConnectionState, Phase};
@@ -93,6 +97,8 @@ pub(crate) struct TimedStream<S> {
     stalled_write: Option<Box<StalledWrite>>,
     /// Number of bytes that have been read since the last request.
     head_bytes: usize,
+    /// Whether hyper uses the stream.
+    is_attached: bool,
     /// Size of the largest buffer of hyper.
     buffer_bytes: usize,
     /// The memory of a large head that is not complete, or belongs to a watch.
@@ -114,6 +120,7 @@ impl<S> TimedStream<S> {
             read_timer: None,
             stalled_write: None,
             head_bytes: 0,
+            is_attached: false,
             buffer_bytes: 0,
             large_head: None,
             linger_timer: None,
@@ -127,9 +134,34 @@ impl<S> TimedStream<S> {
     }
 
     /// Must be called when hyper begins to use the stream, with new buffers.
-    pub(super) fn reset_buffers(&mut self) {
-        self.buffer_bytes = 0;
+    pub(super) fn attach(&mut self) {
+        (self.is_attached, self.buffer_bytes) = (true, 0);
         self.state.take_needs_new_buffers();
+        self.state.set_awaits_request_line(true);
+
+        let line = target::first_line(&self.read_ahead);
+        if target::has_refused(line) {
+            let escaped = target::escaped(line);
+            self.read_ahead.advance(line.len());
+            self.unread(&escaped);
+        }
+    }
+
+    /// Must be called when hyper returns the stream, with the bytes that it has not used.
+    pub(super) fn detach(&mut self, unused: &[u8]) {
+        self.is_attached = false;
+        self.unread(unused);
+    }
+
+    /// Whether these new bytes may belong to a request line, and need escaping.
+    fn needs_escaping(&self, data: &[u8]) -> bool {
+        if !self.is_attached || !self.state.awaits_request_line() {
+            return false;
+        }
+        let line = target::first_line(data);
+        let needs_escaping = target::has_refused(line);
+        self.state.set_awaits_request_line(needs_escaping || line.len() == data.len());
+        needs_escaping
     }
 
     /// Returns bytes that a reader did not use. The next reader gets them first.
@@ -373,6 +405,13 @@ impl<S: AsyncRead + Migrate + Unpin> AsyncRead for TimedStream<S> {
         };
         match self.poll_read_timeout(result.is_pending(), context) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
+            Poll::Pending if self.needs_escaping(&buffer.filled()[filled..]) => {
+                self.unread(&buffer.filled()[filled..]);
+                buffer.set_filled(filled);
+                self.head_bytes = 0; // they are counted when they are read again
+                self.state.set_needs_new_buffers();
+                Poll::Pending
+            }
             Poll::Pending => {
                 self.head_bytes = self.head_bytes.saturating_add(buffer.filled().len() - filled);
                 self.buffer_bytes = self.buffer_bytes.max(self.head_bytes);

@@ -79,10 +79,12 @@ struct Shared {
     /// Size of the response in memory that hyper has not taken yet, in bytes. Responses may share a
     /// value, but when the key gets a new one, only the responses keep the old one.
     body_bytes: AtomicUsize,
-    /// Whether the connection is idle and hyper has large buffers.
+    /// Whether the connection is idle and hyper has large buffers, or must read a request line again.
     needs_new_buffers: AtomicBool,
     /// Whether hyper waits for a handler, so that the next bytes for the client begin a response.
     is_handling: AtomicBool,
+    /// Whether the last request was read whole, and the first line of the next one was not.
+    awaits_request_line: AtomicBool,
     affinity: Arc<Affinity>,
     client_memory: Arc<ClientMemory>,
     client: Client,
@@ -118,6 +120,7 @@ impl ConnectionState {
             body_bytes,
             needs_new_buffers: AtomicBool::new(false),
             is_handling: AtomicBool::new(false),
+            awaits_request_line: AtomicBool::new(false),
             affinity,
             client_memory,
             client,
@@ -241,6 +244,14 @@ impl ConnectionState {
     /// Records whether hyper waits for the response of a handler.
     pub(crate) fn set_is_handling(&self, is_handling: bool) {
         self.0.is_handling.store(is_handling, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_awaits_request_line(&self, awaits: bool) {
+        self.0.awaits_request_line.store(awaits, Ordering::Relaxed);
+    }
+
+    pub(crate) fn awaits_request_line(&self) -> bool {
+        self.0.awaits_request_line.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_handling(&self) -> bool {

@@ -174,3 +174,15 @@ def abandoned_writes(ctx):
             other.resume()
             response = stream.read()
         expect(response.startswith(b"HTTP/1.1 201 Created\r\n") and b'"/half"' in response, f"the response is {response!r}")
+
+
+@check("protocols-json-in-a-query", modes=("plain", "tls"))
+def json_in_a_query(ctx):
+    """curl sends the URL as it was typed. With HTTP/2, it compresses a path only if that makes it shorter."""
+    [member] = ctx.static_cluster(1)
+    for version in ("1.1", "2"):
+        for value in ('{"a":1}', '{"name":"José","tag":"<a>`"}', '{"text":"' + "e" * 3000 + '"}', '"<>' * 40):
+            ctx.put(member, "/job", value)
+            for previous, expected in ((value + '"', 412), (value, 200)):
+                status, _, body = fetch(ctx, version, f"{member.url}/v2/keys/job?prevValue={previous}", "--globoff", "-XPUT", "-d", "value=2")
+                expect_equal(status, expected, f"the status of a swap with HTTP/{version} and {previous[:40]}, and the body {body[:200]}")

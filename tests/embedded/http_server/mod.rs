@@ -10,6 +10,7 @@ mod member;
 mod registry;
 mod reports;
 mod rights;
+mod targets;
 mod tls;
 
 use crate::support::wait::{HANG, eventually, wait_for};
@@ -564,7 +565,7 @@ async fn malformed_requests_are_rejected() {
         b"GET\r\n\r\n",
         b"GET / HTTP/9.9\r\n\r\n",
         b"GET /\xff\xfe HTTP/1.1\r\n\r\n",
-        b"PUT /a<b HTTP/1.1\r\nHost: m\r\nContent-Length: 3\r\n\r\nabc",
+        b"PUT /a\x7fb HTTP/1.1\r\nHost: m\r\nContent-Length: 3\r\n\r\nabc",
         b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"PUT /v2/keys/a HTTP/1.1\r\nContent-Length: x\r\n\r\n",

@@ -24,11 +24,10 @@ pub(crate) const INTENDED: [Difference; 14] = [
         },
     },
     Difference {
-        what: "a target with bytes that are not allowed in a URL is rejected",
+        what: "a target with bytes that are no printable text is rejected",
         why: "RFC 3986 requires escapes, and every client sends them; Go accepts some of these bytes",
         applies: |request, _, ours| {
-            let in_url = |byte: &u8| byte.is_ascii_graphic() && !b"\"<>\\^`{}|".contains(byte);
-            let is_url = request.target.iter().all(in_url);
+            let is_url = request.target.iter().all(u8::is_ascii_graphic);
             !is_url && ours.status == 400 && ours.header("Connection") == Some("close")
         },
     },

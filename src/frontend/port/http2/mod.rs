@@ -11,6 +11,8 @@ mod authority;
 mod corked;
 mod frame;
 mod framing;
+mod hpack;
+mod path;
 mod pings;
 mod placement;
 mod request;

@@ -9,8 +9,8 @@
 //! Clients send each keep-alive in a frame of its own, and repeat the unanswered ones. A frame costs the
 //! library more than the member needs for a repetition, so small frames that arrive together are joined.
 
-use super::authority;
 use super::frame::{CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED};
+use super::{authority, path};
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -102,13 +102,18 @@ impl<'a, S> Rewritten<'a, S> {
         {
             let mut size = HEAD_BYTES + head.length;
             if matches!(head.kind, HEADERS | CONTINUATION) && head.length <= PAYLOAD_BYTES_MAX {
-                let Some(frame) = rest.get(..size) else { return };
-                if head.kind == HEADERS
-                    && let Some(new) = authority::replaced(frame, head.flags)
-                {
+                if rest.len() < size {
+                    return;
+                }
+                for rewrite in [authority::replaced, path::escaped] {
                     let old = self.checked..self.checked + size;
-                    size = new.len();
-                    self.input.splice(old, new);
+                    if head.kind == HEADERS
+                        && let Some(new) = rewrite(&self.input[old.clone()], head.flags)
+                        && new.len() <= HEAD_BYTES + PAYLOAD_BYTES_MAX
+                    {
+                        size = new.len();
+                        self.input.splice(old, new);
+                    }
                 }
             } else if (head.kind, head.flags, head.length) == (DATA, 0, 0) {
                 // This frame means nothing, but the library closes a connection after 100 of them.
