@@ -282,7 +282,8 @@ impl Store {
 
     /// Whether a command is a heartbeat: a refresh, or a write with a TTL to an expiring node. The value must be
     /// the same or small, such as a timestamp.
-    pub(crate) fn is_renewal(&self, command: &Command) -> bool {
+    #[must_use]
+    pub fn is_renewal(&self, command: &Command) -> bool {
         match command {
             Command::Set { refresh: true, .. }
             | Command::Update { refresh: true, .. }

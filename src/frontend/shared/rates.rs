@@ -22,6 +22,10 @@ pub(crate) enum Cost {
     /// Heartbeats have the same rates, but their own accounts, so that a batch job does not use them up.
     Heartbeat,
     HeartbeatBytes(usize),
+    /// So has a new key with a TTL. A batch job that writes such keys must not use up the heartbeats, and any
+    /// other job must not keep an expired service from registering again.
+    Registration,
+    RegistrationBytes(usize),
 }
 
 impl Cost {
@@ -114,6 +118,10 @@ impl Rates {
             Cost::Bytes(bytes) => (bytes as u64, limit.bytes_per_second, "bytes"),
             Cost::Heartbeat => (1, limit.per_second.into(), "heartbeats"),
             Cost::HeartbeatBytes(bytes) => (bytes as u64, limit.bytes_per_second, "bytes of heartbeats"),
+            Cost::Registration => (1, limit.per_second.into(), "new keys with a TTL"),
+            Cost::RegistrationBytes(bytes) => {
+                (bytes as u64, limit.bytes_per_second, "bytes of new keys with a TTL")
+            }
         };
         if amount == 0 || per_second == 0 {
             return None;

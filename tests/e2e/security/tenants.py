@@ -1,6 +1,7 @@
 """Quotas for prefixes and rates for users, and `etcd gateway`, which gives the clients of a cluster one address."""
 
 import collections
+import itertools
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -93,6 +94,51 @@ def flooding(ctx):
         noisy[0].count("/team-a/")
     expect_printed(ctx, members[0], no_space)
     ctx.note(f"{len(refusals)} requests of the flood")
+
+
+@check("tenants-batch-jobs")
+def batch_jobs(ctx):
+    """A job uses up its user's rate. The user's service renews its key, and registers again after an expiry."""
+    members = ctx.static_cluster(1)
+    root = with_tenants(members[0])
+    client = Client(members[0], NOISY)
+    client.set("/team-a/service", "address", ttl=600)
+    root.set("/team-b/service", "address", ttl=600)
+    numbers = itertools.count()
+
+    def job(stop, refusals, form):
+        while not stop.is_set():
+            refusals.add(refusal(client.try_v2("PUT", f"/team-a/job/{next(numbers)}", value="v", **form)))
+
+    def register_again():
+        root.v2("DELETE", "/team-a/service")
+        client.set("/team-a/service", "address", ttl=600)
+
+    def heartbeat():
+        client.set("/team-a/service", str(next(numbers)), ttl=600)
+
+    def others_key():
+        """A refusal must not tell whether a key of another tenant exists."""
+        refused = refusal(client.try_v2("PUT", "/team-b/service", value="v", ttl=600))
+        return refused[0] == 429 and "new keys with a TTL" in refused[2]
+
+    limit(ctx, members, "--user", "team-a", "--rate", 8)
+    for form, unit, service in (({}, "requests", register_again), ({"ttl": 600}, "new keys with a TTL", heartbeat)):
+        stop, refusals = threading.Event(), set()
+        expected = (429, 300, TOO_MANY.format(8).replace("requests per", f"{unit} per"))
+        with ThreadPoolExecutor() as threads:
+            tasks = [threads.submit(job, stop, refusals, form) for _ in range(4)]
+            try:
+                eventually(lambda refusals=refusals: refusals - {None}, PATIENCE, "the job is refused")
+                for _ in range(6):
+                    service()
+                if form:
+                    eventually(others_key, PATIENCE, "a write to another tenant's key counts as a new key")
+            finally:
+                stop.set()
+        for task in tasks:
+            task.result()
+        expect_equal(refusals - {None}, {expected}, "the errors of the job")
 
 
 @check("tenants-at-the-quota", timeout=300)

@@ -24,4 +24,4 @@ pub(crate) use ranges::check_view;
 pub(crate) use ranges::{admit, permit, read, write_txn};
 #[cfg(feature = "v3")]
 pub(crate) use rates::refuse_login;
-pub(crate) use rates::{delay_flood, refuse_flood};
+pub(crate) use rates::{counts_as_new_key, delay_flood, refuse_flood};

@@ -3,9 +3,12 @@
 //! A user may send the requests of one second at once. A further request fails. A further message of a
 //! stream waits instead, because an error would end all watches or renewals of that stream.
 
-use crate::frontend::shared::access::Caller;
+use crate::auth::Access;
+use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::rates::{Cost, OverRate};
+use crate::member::Consistency;
+use crate::store::Command;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
@@ -28,6 +31,23 @@ pub(crate) fn refuse_login(app: &App, user: &str) -> Option<BoxFuture<'static, O
 /// Counts a cost. Returns how long it must wait.
 pub(crate) fn delay_flood(app: &App, caller: &Caller, cost: Cost) -> Option<Duration> {
     spend(app, caller, cost, true).map(|(early, _)| early)
+}
+
+/// Whether the user has a rate, and sets a key that has no TTL yet. Without the permission to write it, each key counts as
+/// new, so that a refusal reveals nothing.
+pub(crate) async fn counts_as_new_key(app: &App, caller: &Caller, command: &Command) -> bool {
+    let Command::Set { key, refresh: false, .. } = command else { return false };
+    let Some(summary) = app.member.summary_with_rates().filter(|summary| summary.auth.enabled) else {
+        return false;
+    };
+    let has_rate =
+        |permit: &Permit| permit.user().is_some_and(|user| summary.limits.users.contains_key(user));
+    let Some(permit) = caller.known_permit(app, &summary.auth).filter(has_rate) else { return false };
+    if !permit.allows(Access::Write, key.as_bytes(), false) {
+        return true;
+    }
+    let view = Box::pin(app.member.read(Consistency::Local)).await;
+    view.is_ok_and(|view| !view.store.is_renewal(command))
 }
 
 fn refusal(error: OverRate) -> BoxFuture<'static, OverRate> {

@@ -69,7 +69,8 @@ pub(super) async fn serve(
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
     connection.assign(|| caller.known_user(app));
     app.activity.count(connection.client_address(), || caller.known_user(app), key.as_bytes(), started);
-    if let Some(refusal) = costs(&parsed).into_iter().find_map(|cost| gate::refuse_flood(app, caller, cost)) {
+    let costs = costs(app, caller, &parsed).await;
+    if let Some(refusal) = costs.into_iter().find_map(|cost| gate::refuse_flood(app, caller, cost)) {
         let response = reply::over_rate(&refusal.await);
         app.counters.count_response(kind, response.status(), None);
         return response;
@@ -103,13 +104,17 @@ pub(super) async fn serve(
 }
 
 /// What a request counts towards the rate of requests, and towards the rate of bytes.
-fn costs(request: &KeysRequest) -> [gate::Cost; 2] {
+async fn costs(app: &App, caller: &Caller, request: &KeysRequest) -> [gate::Cost; 2] {
     let KeysRequest::Write { command, .. } = request else {
         return [gate::Cost::Request, gate::Cost::Bytes(0)];
     };
     match cost(command) {
         gate::Cost::Bytes(bytes) if bytes <= HEARTBEAT_BYTES_MAX && is_renewal(command) => {
-            [gate::Cost::Heartbeat, gate::Cost::HeartbeatBytes(bytes)]
+            if gate::counts_as_new_key(app, caller, command).await {
+                [gate::Cost::Registration, gate::Cost::RegistrationBytes(bytes)]
+            } else {
+                [gate::Cost::Heartbeat, gate::Cost::HeartbeatBytes(bytes)]
+            }
         }
         cost => [gate::Cost::Request, cost],
     }
