@@ -5,9 +5,6 @@
 //!          8           16       8      8 to 40    0 or 8    0 or 8
 //! ```
 //!
-//! mimalloc 3 adds 7 bytes to an aligned allocation before it chooses the size class, unless that is a
-//! power of two. So a node of 184 bytes needs 192, and one of 192 bytes needs 224.
-//!
 //! Long keys and values have their own allocations, which several nodes share: the versions of a key,
 //! the event of its removal, and the directories above a deep key. So a command copies little for each
 //! node that it touches.
