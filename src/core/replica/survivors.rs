@@ -144,10 +144,20 @@ pub(crate) fn can_elect(reports: &BTreeMap<u64, &Report>) -> bool {
     reports.iter().any(|(id, candidate)| {
         let voters = candidate.membership.as_ref().map_or(&[][..], |membership| &membership.voters);
         let grants = |voter: &&u64| {
-            reports.get(voter).is_some_and(|it| !it.abstains && log_end(it) <= log_end(candidate))
+            let hears = |report: &Report| **voter == *id || !is_stranger(**voter, report, candidate);
+            reports
+                .get(voter)
+                .is_some_and(|it| !it.abstains && log_end(it) <= log_end(candidate) && hears(it))
         };
         !candidate.abstains && voters.contains(id) && voters.iter().filter(grants).count() > voters.len() / 2
     })
+}
+
+/// Whether a voter knows none of the candidate's other members, for example after a restore from an old copy. Then
+/// nobody introduces the candidate to it, and it ignores the request for its vote.
+fn is_stranger(voter: u64, report: &Report, candidate: &Report) -> bool {
+    let is_common = |id: u64| id != voter && members_in(candidate).iter().any(|member| member.id == id);
+    report.membership.is_some() && !members_in(report).iter().any(|member| is_common(member.id))
 }
 
 fn log_end(report: &Report) -> (u64, u64) {

@@ -207,6 +207,20 @@ fn a_recovery_awaits_the_addresses_of_the_members_that_answer() {
     assert_eq!(survivors.answering_urls, ["u4"]);
 }
 
+/// Member 2 was restored from a copy that lists these members. Member 3 is dead.
+#[test]
+fn a_voter_that_knows_no_other_present_member_prevents_no_recovery() {
+    for (listed, can_elect) in [([2, 7], false), ([2, 1], true), ([2, 4], true)] {
+        let mut state = state_at(5);
+        let info = |id: u64| (id, MemberInfo { incarnation: id, ..MemberInfo::default() });
+        (state.members, state.membership) =
+            (std::sync::Arc::new(listed.map(info).into()), (listed, []).into());
+        let restored = member_with(2, state).report();
+        let assessed = member(1, 10).assess_recovery(&[(2, restored), stranded(4, 10)]);
+        assert_eq!(assessed.err(), can_elect.then_some(Obstacle::CanElect), "{listed:?}");
+    }
+}
+
 #[test]
 fn an_election_needs_a_candidate_that_votes_and_a_majority_of_its_voters() {
     // Only member 1 knows the voters, so only it can campaign.

@@ -3,6 +3,7 @@
 use super::World;
 use crate::excuses::{Excuse, Excuses};
 use crate::invariants::durability::quorum;
+use crate::member::Member;
 use quorate_core::replica::Replica;
 
 impl World {
@@ -13,7 +14,13 @@ impl World {
         }
         let needed = Excuses::ALL.needed_by(|allowed| !self.has_quorum(allowed));
         needed.iter().for_each(|excuse| self.excuse(excuse));
-        if needed.has(Excuse::LostLiar) {
+        // A restored voter accepts only the members that it knows, or that one of those names.
+        let is_stranded = |member: &Member| {
+            member.restored && self.is_left_behind(member.id, Excuses::default().with(Excuse::KnowsNoMember))
+        };
+        if needed.has(Excuse::LostLiar)
+            || (needed.has(Excuse::KnowsNoMember) && self.living().any(is_stranded))
+        {
             return true;
         }
 
