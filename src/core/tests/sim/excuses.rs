@@ -53,7 +53,7 @@ excuses! {
     // What a client may lose, see `world::services` and `world::ledger`.
     HeartbeatsLost: "A service expires, because the network has lost or delayed requests of its member.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    ServiceOfLiar: "A service expires, because its member has lied, so that it and the leader no longer talk to each other.",
+    ServiceOfLiar: "A service expires, because a false report keeps its member and the leader from talking to each other.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     WriteOfOtherHistory: "The remaining cluster lacks a write that was acknowledged before a recovery, or by another cluster.",
         [Errors 70];

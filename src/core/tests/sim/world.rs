@@ -143,7 +143,11 @@ impl World {
             patients: sickness::Patients::default(),
             services: services::Services::default(),
             watchers: (0..WATCHERS).map(|_| Watcher::new()).collect(),
-            invariants: Invariants::new(TimesToLive::new(drift, late_ms_max(&options))),
+            invariants: Invariants::new(TimesToLive::new(
+                drift,
+                late_ms_max(&options),
+                options.thresholds.expiries_per_entry,
+            )),
             coverage: Coverage::default(),
             excuses: Excuses::default(),
             usual_late_ms: usual_late_ms(&options),

@@ -4,7 +4,8 @@
 //!   that run fast or jumped reduce this time.
 //! - Not late: when the key expires, cluster time exceeds its deadline by at most `late_ms_max`.
 //!   This allows for slow disks, paused leaders and elections. Only a restart moves a deadline, and only
-//!   ahead.
+//!   ahead. An entry expires a limited number of keys, so a key that waits behind a full entry is late only
+//!   from that entry on.
 //!
 //! In the last phase of a run, all keys must expire. This checks that cluster time advances while
 //! there is a leader.
@@ -18,6 +19,11 @@ pub type Moment = (u64, u64);
 pub struct TimesToLive {
     drift_permille: u64,
     late_ms_max: u64,
+    expiries_per_entry: u32,
+    /// The time of the last entry that has expired keys, and their number.
+    last_entry: (u64, u32),
+    /// The time of the last full entry before that one.
+    full_at: u64,
     /// Total time with a leader.
     led_ms: u64,
     /// Total of all clock jumps.
@@ -34,10 +40,13 @@ pub struct TimesToLive {
 }
 
 impl TimesToLive {
-    pub fn new(drift_permille: u64, late_ms_max: u64) -> Self {
+    pub fn new(drift_permille: u64, late_ms_max: u64, expiries_per_entry: u32) -> Self {
         Self {
             drift_permille,
             late_ms_max,
+            expiries_per_entry,
+            last_entry: (0, 0),
+            full_at: 0,
             led_ms: 0,
             jumped_ms: 0,
             requested: HashMap::new(),
@@ -91,7 +100,15 @@ impl TimesToLive {
             let elapsed = self.elapsed_max(self.requested[&(key.clone(), ttl)]);
             assert!(elapsed >= ttl, "{key:?} expired after at most {elapsed} of its {ttl} ms");
         }
-        let late = event.time.0.checked_sub(deadline).expect("expired before its deadline by cluster time");
+        assert!(event.time.0 >= deadline, "{key:?} expired before its deadline by cluster time");
+        if self.last_entry.0 != event.time.0 {
+            let (time, count) = std::mem::replace(&mut self.last_entry, (event.time.0, 0));
+            if count >= self.expiries_per_entry {
+                self.full_at = time;
+            }
+        }
+        self.last_entry.1 += 1;
+        let late = event.time.0 - deadline.max(self.full_at);
         self.expired += 1;
         self.latest_ms = self.latest_ms.max(late);
         assert!(late <= self.late_ms_max, "{key:?} expired {late} ms late");

@@ -4,6 +4,7 @@
 //! of the leader or the quorum are no cause, because the cluster must not count that time.
 
 use super::World;
+use super::lies::LIAR;
 use super::sickness::write_v3;
 use crate::bugs::Bug;
 use crate::excuses::Excuse;
@@ -177,6 +178,7 @@ impl World {
             .filter_map(|other| other.replica.as_ref().filter(|_| other.leads()).zip(Some(other.id)));
         let (leader, id) = leaders.max_by_key(|(leader, _)| leader.status().term)?;
         let shuns_leader = replica.split().is_some() && replica.status().leader != id;
+        let is_former_liar = self.options.faulty_follower && id == LIAR;
         if replica.participation() != Participation::Full || !leader.state().members.contains_key(&member.id)
         {
             Some("services lost with a suspended or removed member")
@@ -185,6 +187,12 @@ impl World {
         } else if self.is_faulty(at) && (leader.split().is_some() || shuns_leader) {
             // Its false reports look like another history, so the leader has stopped talking to it. The liar
             // learns of that conflict from a survey, and needs another one to learn of its end.
+            Some(WITH_LIAR)
+        } else if is_former_liar
+            && replica.status().leader != id
+            && leader.split().or(replica.split()).is_some()
+        {
+            // The same, if the liar has become the leader before this member has learned the truth.
             Some(WITH_LIAR)
         } else {
             None
