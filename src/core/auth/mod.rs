@@ -13,6 +13,8 @@
 mod error;
 mod grants;
 mod key_range;
+#[cfg(test)]
+mod model_tests;
 mod rights;
 mod roles;
 mod table;

@@ -131,6 +131,7 @@ fn a_change_has_the_next_revision_and_a_limited_size() {
     full.create_role("imported", permissions(&[&"x".repeat(2 * LOGGED_BYTES_MAX), "/a"], &[])).unwrap();
     let revoke = permissions(&["/a"], &[]);
     assert!(full.changed(|auth| auth.update_role("imported", None, Some(&revoke))).is_ok());
+    assert!(full.changed(|auth| auth.update_user("ann", Some("same".into()), &[], &[])).is_ok());
 }
 
 #[test]
@@ -211,4 +212,156 @@ fn a_range_is_allowed_if_each_of_its_keys_is() {
             );
         }
     }
+}
+
+#[test]
+fn enabling_does_not_change_the_revision_that_clients_see() {
+    let (before, ()) = auth().changed(|auth| auth.delete_user("bob")).unwrap();
+    let (after, ()) = before.changed(|auth| auth.enable(Permissions::all())).unwrap();
+    assert_eq!([&Auth::default(), &before, &after].map(Auth::etcd_revision), [1, 2, 2]);
+    assert_eq!(after.role(GUEST), Ok(permissions(&["/*"], &["/*"])));
+}
+
+#[test]
+fn only_a_user_with_a_password_can_get_another() {
+    let mut auth = auth();
+    auth.create_user("certified", Some(String::new()), None).unwrap();
+    assert_eq!(auth.check_has_password("ann"), Ok(()));
+    assert_eq!(auth.check_has_password("certified"), Err(AuthError::NoPasswordUser("certified".into())));
+    assert_eq!(auth.check_has_password("nobody"), Err(AuthError::NoUser("nobody".into())));
+    auth.update_user("ann", Some("new".into()), &[], &[]).unwrap();
+    assert_eq!(["ann", "bob", "nobody"].map(|name| auth.password(name)), [Some("new"), Some("hash"), None]);
+    assert_eq!([32_768, 32_769].map(|bytes| check_password(&"x".repeat(bytes)).is_ok()), [true, false]);
+}
+
+#[test]
+fn users_are_shown_with_their_roles() {
+    let mut auth = auth();
+    let shown = auth.update_user(ROOT, None, &texts(&["app"]), &[]).unwrap();
+    assert_eq!((&shown.roles, &shown), (&Some(texts(&["app", ROOT])), &auth.user(ROOT).unwrap()));
+    assert_eq!(auth.create_user("new", Some(hash()), None), Ok(User { password: hash(), roles: None }));
+    assert!(format!("{shown:?}").contains("app"));
+    let created = Auth::default().create_user(ROOT, Some(hash()), Some(texts(&["app"])));
+    assert_eq!(created, Ok(shown));
+
+    // An empty list that was never changed stays `null`.
+    auth.revoke_from_all("app");
+    let roles = ["ann", "bob", "eve"].map(|name| auth.user(name).unwrap().roles);
+    assert_eq!(roles, [Some(vec![]), None, Some(texts(&["deleted"]))]);
+    assert_eq!(Vec::from_iter(auth.users.keys()), ["ann", "bob", "eve", "new", ROOT]);
+    assert_eq!([auth.roles.is_empty(), Auth::default().roles.is_empty()], [false, true]);
+
+    auth.enable(Permissions::default()).unwrap();
+    assert_eq!(auth.delete_user("ann"), Ok(()));
+    auth.update_role(GUEST, Some(&Permissions::all()), None).unwrap();
+    assert_eq!(auth.update_role(GUEST, None, Some(&permissions(&[], &[]))), Err(AuthError::RoleUnchanged));
+}
+
+#[test]
+fn the_v2_api_shows_patterns_in_their_stored_order_and_other_ranges_apart() {
+    let mut role = Role { permissions: permissions(&["/z", "/y"], &[]), ranges: Vec::new() };
+    let between = Grant { keys: KeyRange::new(b"/a", b"/c"), read: true, write: true };
+    role.grant(between.clone());
+    role.grant(Grant { keys: KeyRange::new(b"/one", b""), read: false, write: true });
+    assert_eq!(role.as_patterns(), permissions(&["/z", "/y"], &["/one"]));
+    assert_eq!(Vec::from_iter(role.other_ranges()), [&between]);
+
+    let mut role = Role::default();
+    for prefix in ["/b", "/d", "/a", "/c"] {
+        role.grant(Grant { keys: KeyRange::prefix(prefix.as_bytes()), read: true, write: true });
+    }
+    let sorted = ["/a*", "/b*", "/c*", "/d*"];
+    assert_eq!(role, Role { permissions: permissions(&sorted, &sorted), ranges: Vec::new() });
+}
+
+/// A user can have thousands of permissions, and each request looks at those that are near.
+#[test]
+fn distant_permissions_are_skipped() {
+    let mut auth = auth();
+    auth.roles.update("app", |role| {
+        role.permissions = permissions(&["/a/*", "/b/a", "/b/c*", "/b/x", "/c*"], &[]);
+        for (key, end) in [("/0", "/2"), ("/b/e", "/b/g")] {
+            role.grant(Grant {
+                keys: KeyRange::new(key.as_bytes(), end.as_bytes()),
+                read: true,
+                write: false,
+            });
+        }
+    });
+    let wanted = KeyRange::new(b"/b/b", b"/b/h");
+    assert_eq!(wanted.common_prefix(), b"/b/");
+    let near = [KeyRange::prefix(b"/b/c"), KeyRange::new(b"/b/e", b"/b/g")];
+    assert_eq!(auth.ranges_near(Some("ann"), Access::Read, &wanted), near);
+    assert_eq!([Some("ann"), Some(ROOT)].map(|user| auth.ranges_max(user, Access::Read)), [7, 0]);
+}
+
+#[test]
+fn the_empty_key_stands_for_the_lowest_one() {
+    let mut auth = auth();
+    auth.roles
+        .update("app", |role| role.grant(Grant { keys: KeyRange::new(b"", b"a"), read: true, write: false }));
+    assert!(auth.allows_range(Some("ann"), Access::Read, b"", b""));
+    assert!(auth.has_pattern(Some(ROOT), Access::Write, b"/any"));
+    assert_eq!([b"a", b"b"].map(|end| KeyRange::new(b"a", end).is_empty()), [true, false]);
+}
+
+/// The limits keep a change within one entry of the log, so no size may be too low.
+#[test]
+fn sizes_count_each_text_with_its_framing() {
+    let user = User { password: "x".repeat(100), roles: Some(texts(&["one", "other"])) };
+    assert_eq!(user.bytes(), 100 + (3 + 4) + (5 + 4) + 8);
+    let ranges = vec![Grant { keys: KeyRange::new(b"/from", b"/to"), read: true, write: true }];
+    let role = Role { permissions: permissions(&["/a/*"], &["/bc/*"]), ranges };
+    assert_eq!(role.bytes(), (5 + 3 + 12) + (4 + 4) + (5 + 4) + 8);
+
+    let (users, roles) = (Table::from_iter([("ann".into(), user)]), Table::from_iter([("app".into(), role)]));
+    assert_eq!(Auth { users: users.clone(), roles, ..Auth::default() }.bytes(), 3 + 124 + 3 + 45);
+    assert_eq!([126, 127].map(|limit| Table::default().has_entry_outgrown(&users, limit)), [true, false]);
+    assert!(!users.has_entry_outgrown(&Table::default(), 0));
+}
+
+fn token(number: usize) -> TokenHash {
+    let mut hash = [0; 32];
+    hash[..8].copy_from_slice(&(number as u64).to_be_bytes());
+    hash
+}
+
+#[test]
+fn tokens_end_after_their_deadline_or_with_their_user() {
+    let valid = |tokens: &Tokens| -> Vec<String> {
+        tokens
+            .by_user()
+            .flat_map(|(user, own)| own.map(move |(deadline, _)| format!("{user} {deadline}")))
+            .collect()
+    };
+    let mut tokens = Tokens::default();
+    for (number, (user, deadline)) in
+        [("ann", 9), ("ann", 10), ("bob", 20), ("bob", 21), ("eve", 30), ("eve", 31)].into_iter().enumerate()
+    {
+        tokens.insert(user, token(number), deadline);
+    }
+    let found = [9, 10, 11].map(|now| tokens.get(&token(1), now).map(|(user, deadline)| (&**user, deadline)));
+    assert_eq!(found, [Some(("ann", 10)), Some(("ann", 10)), None]);
+    tokens.expire(10);
+    tokens.renew(token(0), 50);
+    tokens.renew(token(2), 25);
+    tokens.renew(token(3), 15);
+    assert_eq!(valid(&tokens), ["ann 10", "bob 21", "bob 25", "eve 30", "eve 31"]);
+    tokens.remove_user("bob");
+    assert_eq!(valid(&tokens), ["ann 10", "eve 30", "eve 31"]);
+    tokens.retain(|user| user == "ann");
+    assert_eq!(valid(&tokens), ["ann 10"]);
+}
+
+#[test]
+fn beyond_the_limit_of_all_tokens_the_user_with_the_most_loses_one() {
+    let mut tokens = Tokens::default();
+    // The last user has 20 tokens more than each of the others.
+    for number in 0..100_000 {
+        tokens.insert(&(number / 4_999).min(19).to_string(), token(number), number as u64);
+    }
+    let oldest = [0, 19 * 4_999, 19 * 4_999 + 1];
+    assert!(oldest.iter().all(|number| tokens.get(&token(*number), 0).is_some()));
+    tokens.insert("new", token(100_000), 0);
+    assert_eq!(oldest.map(|number| tokens.get(&token(number), 0).is_some()), [true, false, true]);
 }

@@ -15,11 +15,11 @@ fn at(foundings: &[Founding], index: u64, term: u64) -> Lineage {
     Lineage::new(foundings, LogPosition { index, term })
 }
 
-fn request() -> JoinRequest {
+pub(super) fn request() -> JoinRequest {
     JoinRequest { id: 9, peer_urls: vec!["own".into()], may_be_standby: true, ..JoinRequest::default() }
 }
 
-fn door(members: &BTreeMap<u64, MemberInfo>, lineage: Lineage, is_current: bool) -> Door<'_> {
+pub(super) fn door(members: &BTreeMap<u64, MemberInfo>, lineage: Lineage, is_current: bool) -> Door<'_> {
     Door {
         cluster: CLUSTER,
         id: 1,

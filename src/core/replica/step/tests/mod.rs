@@ -14,11 +14,13 @@ mod migration;
 mod net;
 mod places;
 mod recovery;
+mod renewal_model;
 mod renewals;
 mod replay;
 mod safety;
 mod sickness;
 mod survivors;
+mod token_model;
 mod upgrades;
 
 use crate::proto::command::request::Body;

@@ -38,11 +38,11 @@ fn succeeds(net: &mut Net, at: u64, input: Input) -> bool {
     }
 }
 
-fn write(net: &mut Net, at: u64, command: Command) -> bool {
+pub(super) fn write(net: &mut Net, at: u64, command: Command) -> bool {
     succeeds(net, at, Input::Write { token: Token(1), command })
 }
 
-fn write_v3(net: &mut Net, at: u64, command: v3::Command) -> bool {
+pub(super) fn write_v3(net: &mut Net, at: u64, command: v3::Command) -> bool {
     succeeds(net, at, Input::WriteV3 { token: Token(1), write: v3::Write::new(command) })
 }
 
@@ -85,7 +85,7 @@ fn dead_services(net: &Net) -> [bool; 2] {
 }
 
 /// Sets the levels of the leader and its followers.
-fn fill(net: &mut Net, levels: [SpaceLevel; 3]) {
+pub(super) fn fill(net: &mut Net, levels: [SpaceLevel; 3]) {
     let [one, other] = followers(net);
     for (id, level) in [net.leader(), one, other].into_iter().zip(levels) {
         net.step(id, Input::DiskSpace { level });

@@ -1,5 +1,8 @@
 //! The table in the documentation of this module. The simulation tests the same code under faults.
 
+mod answers;
+mod details;
+
 use super::*;
 use crate::replica::Safety;
 use std::collections::BTreeMap;
@@ -8,34 +11,37 @@ use std::time::Duration;
 const CLUSTER: u64 = 7;
 const FOUNDER: u64 = 1;
 
+/// With `+own` or `+c` after its kind, the answer lists that member too.
 fn answered(url: &str, kind: &str) -> Event {
+    let (kind, added) = kind.split_once('+').map_or((kind, None), |(kind, added)| (kind, Some(added)));
     let verdict = match kind {
         "admitted" => Verdict::Admitted { id: 9 },
         "founder" => Verdict::Admitted { id: FOUNDER },
-        "wait" | "forming" | "young" | "emptied" | "outdated" | "restored" => {
+        "wait" | "awaiting" | "forming" | "young" | "emptied" | "outdated" | "restored" => {
             Verdict::Wait { reason: String::new() }
         }
         "closed" => Verdict::Refused { reason: String::new() },
         "users" => Verdict::NotCertified,
+        "foreign" => Verdict::Foreign { member: 2 },
         _ => Verdict::Full { sync_interval_ms: 5000 },
     };
     let member = |(id, name): (u64, &str)| AnsweredMember {
         id,
         name: name.to_owned(),
         peer_urls: vec![name.to_owned()],
-        client_urls: vec![name.to_uppercase()],
-        has_run: !matches!(kind, "forming" | "outdated"),
+        client_urls: vec![if kind == "moved" { "NEW".to_owned() } else { name.to_uppercase() }],
+        has_run: !matches!((kind, id), ("forming" | "outdated", _) | ("awaiting", FOUNDER)),
     };
     let own = match kind {
         "admitted" => Some((9, "own")),
-        "forming" | "emptied" | "outdated" => Some((FOUNDER, "own")),
-        _ => None,
+        "awaiting" | "forming" | "emptied" | "outdated" => Some((FOUNDER, "own")),
+        _ => added.map(|name| (if name == "own" { 9 } else { 4 }, name)),
     };
     let listed = [(2, "a"), (3, "b")].into_iter().chain(own);
     let is_repairing = kind == "repairing";
     let answer = JoinAnswer {
         cluster: CLUSTER,
-        heals: !matches!(kind, "forming" | "young" | "emptied" | "outdated" | "restored"),
+        heals: !matches!(kind, "awaiting" | "forming" | "young" | "emptied" | "outdated" | "restored"),
         members: listed.map(member).collect(),
         verdict,
         is_unwell: matches!(kind, "unwell" | "outdated" | "restored"),
@@ -58,19 +64,30 @@ fn answered(url: &str, kind: &str) -> Event {
 
 #[test]
 fn a_late_founder_starts_beside_a_member_without_a_quorum_unless_the_token_has_dropped_it() {
-    for (at_token, kind, starts) in
-        [("own", "forming", true), ("own", "emptied", false), ("recovered", "forming", false)]
-    {
+    for (stored_id, at_token, kind, starts) in [
+        (Some(FOUNDER), "own", "forming", true),
+        (Some(FOUNDER), "own", "emptied", false),
+        (Some(FOUNDER), "recovered", "forming", false),
+        // Its ID may come from its address. Without its key, it may have run, and the member may have missed that.
+        (None, "own", "forming", false),
+        (Some(5), "own", "forming", false),
+    ] {
         let settings =
             Settings { election_timeout: Duration::from_secs(1), has_peers: true, can_forward: true };
         let mut machine = Machine::new(settings);
-        machine.set_stored_id(Some(FOUNDER));
-        machine.seek(Duration::ZERO, JoinRequest { id: FOUNDER, ..JoinRequest::default() }, 5);
+        machine.set_stored_id(stored_id);
+        let request =
+            JoinRequest { id: FOUNDER, name: "own".into(), may_be_standby: true, ..JoinRequest::default() };
+        machine.seek(Duration::ZERO, request, if stored_id == Some(FOUNDER) { 5 } else { FOUNDER });
         let founders = BTreeMap::from([(FOUNDER, ("own".to_owned(), vec!["own".to_owned()]))]);
         let owner = TokenOwner { id: CLUSTER, founders, present_urls: Some(vec![at_token.to_owned()]) };
         machine.step(Duration::ZERO, Event::Token(Ok(Token::Owned(owner))));
         let action = machine.step(Duration::ZERO, answered("a", kind));
-        assert_eq!(matches!(action, Action::Found { .. }), starts, "{at_token} {kind}: {action:?}");
+        assert_eq!(
+            matches!(action, Action::Found { .. }),
+            starts,
+            "{stored_id:?} {at_token} {kind}: {action:?}"
+        );
     }
 }
 
@@ -83,7 +100,7 @@ fn event(word: &str) -> Event {
     let member = |leader_contact| {
         let own = OwnState {
             leader_contact,
-            is_on_probation: true,
+            is_on_probation: word != "dropped",
             peer_urls: vec!["old".into()],
             trusts_token: true,
             lineage: crate::replica::Lineage::default(),
@@ -95,11 +112,12 @@ fn event(word: &str) -> Event {
         "woke" => Event::Woke(None),
         "led" => member(Some(Duration::ZERO)),
         "started" => member(None),
-        "lost" => member(Some(Duration::from_secs(3))),
+        "lost" | "dropped" => member(Some(Duration::from_secs(3))),
         "open" => Event::Token(Ok(Token::Open)),
         "missing" => Event::Token(Ok(Token::Missing(String::new()))),
         "ours" => owned(CLUSTER, "own", None),
         "running" => owned(CLUSTER, "own", Some("a")),
+        "elsewhere" => owned(CLUSTER, "t", Some("t")),
         "foreign" => owned(8, "x", Some("x")),
         "silent" => Event::Unanswered(NoAnswer::default()),
         "unhealing" => {
@@ -120,8 +138,9 @@ fn event(word: &str) -> Event {
 }
 
 /// Passes one event per second to a machine. The first word says whether it has `data`, has `peers`, is `embedded`,
-/// is `listed` with `a` and `b`, also as `existing`, or is a `further` one beside them. The word `later` lets a minute pass.
-fn play(script: &str) -> (Machine, String) {
+/// may only be a `voter`, is `listed` with `a` and `b`, also as `existing`, or is a `further` one beside them.
+/// The word `later` lets a minute pass.
+fn run(script: &str) -> (Machine, Action) {
     let (kind, events) = script.split_once(' ').unwrap();
     let election_timeout = Duration::from_secs(1);
     let mut machine = Machine::new(Settings {
@@ -141,7 +160,7 @@ fn play(script: &str) -> (Machine, String) {
         id: 9,
         peer_urls: vec![name.clone()],
         name,
-        may_be_standby: true,
+        may_be_standby: kind != "voter",
         ..JoinRequest::default()
     };
     let mut action = match kind {
@@ -159,6 +178,12 @@ fn play(script: &str) -> (Machine, String) {
             _ => action = machine.step(now, event(word)),
         }
     }
+    (machine, action)
+}
+
+/// Like [`run`], but describes the last action.
+fn play(script: &str) -> (Machine, String) {
+    let (machine, action) = run(script);
     let text = match action {
         Action::Ask(question) => {
             let verb = if question.request.only_checks { "Check" } else { "Ask" };
@@ -180,6 +205,8 @@ fn each_case_leads_to_its_role() {
         ("empty ours", "Found"),
         ("peers ours a:founder", "Found"),
         ("peers ours a:forming", "Found"),
+        ("peers ours a:awaiting", "Found"),
+        ("voter elsewhere", "Found"),
         // A machine that knows of the cluster never founds.
         ("peers open a:full", "Ask a b"),
         ("peers open a:young", "Ask a b"),
@@ -188,6 +215,7 @@ fn each_case_leads_to_its_role() {
         ("peers open a:wait silent woke open silent", "Pause"),
         ("peers ours a:wait a:wait woke ours silent", "Pause"),
         ("empty running silent woke open silent", "Pause"),
+        ("empty running silent woke running silent woke open", "Ask a"),
         ("empty running silent woke open later silent", "NoAnswer"),
         ("peers open a:wait a:wait woke foreign", "Ask a b"),
         // Machines with a list.
@@ -205,6 +233,7 @@ fn each_case_leads_to_its_role() {
         ("listed a-empty woke a:forming", "Found"),
         ("listed a:outdated", "Pause"),
         ("listed a:emptied", "Ask a b"),
+        ("listed a:unwell", "Ask a b"),
         ("listed a:full a:admitted", "Join"),
         ("listed a:wait a:wait woke a-b-empty", "Pause"),
         ("listed b-differs", "Pause"),
@@ -225,6 +254,9 @@ fn each_case_leads_to_its_role() {
         ("further a:admitted", "Join"),
         // Newcomers.
         ("empty running", "Ask a"),
+        ("empty elsewhere", "Ask t"),
+        ("empty running a:foreign", "Pause"),
+        ("empty running a:foreign+c woke running", "Ask a"),
         ("empty running a:admitted", "Join"),
         ("peers missing a:admitted", "Join"),
         ("empty running unhealing", "JoinThroughClientPort"),
@@ -233,6 +265,11 @@ fn each_case_leads_to_its_role() {
         ("empty running a:closed", "Refused"),
         ("embedded running a:full", "Full"),
         ("data lost a:closed", "ReportRefusal"),
+        ("data lost a:closed+own", "Pause"),
+        // Only a decision of a healthy member replaces a list of the members.
+        ("empty running a:wait woke running a:wait+c woke running", "Ask a b"),
+        ("empty running a:wait woke running a:unwell+c woke", "Check a b"),
+        ("empty running a:wait woke running a:full+c woke", "Check a b c"),
         // Forwarders.
         ("empty running a:full", "Forward"),
         ("empty running a:repairing woke", "Ask a b"),
@@ -242,6 +279,8 @@ fn each_case_leads_to_its_role() {
         ("empty running a:full woke b:full woke silent", "Check a"),
         ("empty running a:full woke b:full woke silent silent silent", "ReadToken"),
         ("empty running a:full woke b:full woke b:unwell", "Pause"),
+        ("empty elsewhere a:full woke b:unwell", "Check a"),
+        ("empty elsewhere a:full woke b:full woke silent a:unwell", "Check b t"),
         ("empty running a:full woke b:full woke b:unwell later woke b:unwell", "Check a"),
         ("empty running a:full woke b:offer", "Ask b"),
         ("empty running a:full woke b:offer b:offer", "Pause"),
@@ -255,6 +294,13 @@ fn each_case_leads_to_its_role() {
         // Members.
         ("data led", "Pause"),
         ("data lost", "Ask old"),
+        ("data lost silent", "ReadToken"),
+        ("data lost silent missing", "Pause"),
+        ("data lost silent missing lost", "Ask old"),
+        ("data lost a:closed lost", "Pause"),
+        ("data lost a:wait+own", "ReadToken"),
+        ("data lost a:wait+own missing", "Introduce"),
+        ("data lost a:wait missing", "Pause"),
         ("data lost silent running", "Ask a"),
         ("data lost silent foreign", "Ask"),
         ("data lost silent running a:admitted", "Introduce"),
@@ -335,6 +381,7 @@ fn a_member_remembers_that_its_cluster_has_a_quorum() {
         ("data lost a:admitted", true),
         ("data lost a:closed", true),
         ("data lost a:repairing", true),
+        ("data lost a:repairing lost a:repairing", true),
         ("data lost a:repairing lost silent", true),
     ] {
         assert_eq!(play(script).0.has_seen_quorum(), expected, "{script}");
@@ -349,6 +396,7 @@ fn a_connection_needs_a_later_proof_of_the_same_member() {
         ("woke", false, "B"),
         ("woke b:full", true, "B"),
         ("woke b:admitted", true, "B"),
+        ("woke b:moved", false, "NEW"),
         ("woke b:offer silent silent a:admitted", false, "A"),
         ("woke b:admitted keep woke b:admitted", true, "B"),
         ("woke b:admitted keep woke silent a:admitted", false, "A"),
