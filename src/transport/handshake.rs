@@ -28,7 +28,7 @@ const DATA_KEY: [&str; 2] = ["quorate-public-key-bin", "quorate-signature-bin"];
 const PROCESS_KEY: [&str; 2] = ["quorate-process-key-bin", "quorate-process-signature-bin"];
 
 /// The oldest release that can be a peer, as its major and minor number.
-const OLDEST_PEER: (u32, u32) = (0, 9);
+const OLDEST_PEER: (u32, u32) = (0, 10);
 
 /// The end of the refusal of a removed member.
 pub(crate) const REMOVED: &str = "it was removed from this cluster";
@@ -247,10 +247,10 @@ mod tests {
 
     #[test]
     fn a_release_before_the_last_one_is_refused_with_the_upgrade_step() {
-        for version in ["0.9.0", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+        for version in ["0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
             assert!(check_release(0xa, version).is_ok(), "{version}");
         }
-        for version in ["0.8.0", "0.1.0", ""] {
+        for version in ["0.9.0", "0.1.0", ""] {
             let refused = check_release(0xa, version).unwrap_err();
             assert!(is_refusal(&refused) && refused.message().contains("stop all members"), "{refused}");
         }

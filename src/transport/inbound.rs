@@ -252,8 +252,6 @@ impl peer_server::Peer for Service {
             connection: connection.challenge.to_vec().into(),
             report,
             peer_urls: identity.peer_urls.clone(),
-            enforces_alarms: true,
-            accepts_urgent: true,
         })))
     }
 }

@@ -325,7 +325,7 @@ impl Cluster {
             sent_micros: sent.time.into(),
             leads_term: sent.term.into(),
             open_early_acks: sent.is_open,
-            receiver_session: Some(if names_process { PRESENT_SESSION } else { EARLIER_SESSION }),
+            receiver_session: if names_process { PRESENT_SESSION } else { EARLIER_SESSION },
             ..Ping::default()
         };
         let receiver = Receiver {

@@ -30,6 +30,7 @@ fn generate_core(folder: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
         .build_client(false)
         .build_server(false)
         .type_attribute(".quorate.peer.Safety", "#[derive(serde::Serialize, serde::Deserialize)]")
+        .field_attribute(".quorate.peer.Safety.term", "#[serde(default)]")
         .type_attribute(".quorate.state.Founding", "#[derive(serde::Serialize, serde::Deserialize)]")
         // `replica::state` implements `Debug` for these without their passwords.
         .skip_debug([

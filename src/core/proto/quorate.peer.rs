@@ -57,11 +57,6 @@ pub struct Identity {
     /// this answer.
     #[prost(string, repeated, tag = "8")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Both are always true. 0.9.0 needs them.
-    #[prost(bool, tag = "9")]
-    pub enforces_alarms: bool,
-    #[prost(bool, tag = "10")]
-    pub accepts_urgent: bool,
 }
 /// A member's view of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -247,11 +242,10 @@ pub struct Ping {
     pub data_stalls: bool,
     /// `Pong.session` in the receiver's last answer, or 0. It proves that this ping was sent after the
     /// start of that process.
-    #[prost(fixed64, optional, tag = "8")]
-    pub receiver_session: ::core::option::Option<u64>,
-    /// This and the previous field are always present. 0.9.0 tells that from a value of 0.
-    #[prost(enumeration = "SpaceLevel", optional, tag = "9")]
-    pub space_level: ::core::option::Option<i32>,
+    #[prost(fixed64, tag = "8")]
+    pub receiver_session: u64,
+    #[prost(enumeration = "SpaceLevel", tag = "9")]
+    pub space_level: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {
@@ -381,8 +375,9 @@ pub struct Safety {
     /// The voter that is silent, stops or stores nothing; 0 if there is none.
     #[prost(fixed64, tag = "3")]
     pub awaited_voter: u64,
-    /// The term of the leader that has measured this. Nothing reads it, but 0.9.0 needs it in the JSON of a join answer.
+    /// The term of the leader that has measured this. Nothing reads it, but 0.10.0 needs it in the JSON of a join answer.
     #[prost(uint64, tag = "4")]
+    #[serde(default)]
     pub term: u64,
 }
 /// How a member has answered the heartbeats of this leader and of those before it.

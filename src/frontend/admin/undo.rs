@@ -90,7 +90,7 @@ async fn old_versions(
     client: ClientId,
     query: Option<&str>,
 ) -> Result<Page, Failure> {
-    // `hidden` changes nothing. The command sends it, because members with 0.9.0 need it.
+    // `hidden` changes nothing. The command of 0.10.0 sends it.
     let given =
         Parameters::parse(query, &["prefix", "from", "revision", "time", "ago", "without", "hidden"])?;
     let [prefix, from] = ["prefix", "from"].map(|name| Bytes::copy_from_slice(given.bytes(name)));

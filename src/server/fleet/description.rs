@@ -2,7 +2,7 @@
 
 use super::own_address::OwnAddress;
 use crate::member::handle::Handle;
-use crate::replica::{BASELINE_VERSION, HealingSettings, MemberChange};
+use crate::replica::{HealingSettings, MemberChange};
 use crate::server::config::Config;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -25,7 +25,6 @@ pub(crate) async fn keep_described(
 ) {
     let announce = || handle.announce(config.name.clone(), config.announced_client_urls());
     announce().await;
-    raise_to_baseline(&handle).await;
     address.update_if_alone(&handle).await;
     let (id, description) = (handle.status().id, config.description());
     loop {
@@ -52,17 +51,5 @@ pub(crate) async fn keep_described(
         }
         announced.send_if_modified(|known| !std::mem::replace(known, true));
         sleep(if is_settled { INTERVAL } else { SHORT_INTERVAL }).await;
-    }
-}
-
-/// A leader raises stored data to the baseline by itself, unless it runs 0.9.0. That one waits for this request, and
-/// drops the writes of this member until then.
-async fn raise_to_baseline(handle: &Handle) {
-    let is_below = || !handle.summary().is_founding && handle.summary().enabled_version < BASELINE_VERSION;
-    if is_below() && handle.finish_upgrade().await.is_ok() && is_below() {
-        tracing::warn!(
-            "this member cannot write until the cluster has command version {BASELINE_VERSION}. Upgrade the leader, or \
-             remove the members that `quorate ctl upgrade status` names and run `quorate ctl upgrade finish`"
-        );
     }
 }

@@ -70,9 +70,6 @@ pub(crate) struct Args {
     /// Also restore keys whose lease or TTL has ended. They become permanent
     #[arg(long)]
     revive: bool,
-    /// Has no effect, because hidden v2 keys are always included
-    #[arg(long = "hidden", hide = true)]
-    _hidden: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -243,7 +240,7 @@ async fn revision_by_own_clock(remote: &mut Remote, prefix: &Bytes, ms: u64) -> 
 async fn all_pages(remote: &mut Remote, prefix: &Bytes, past: &str) -> Result<Page, Failure> {
     let (mut all, mut progress) = (Page::default(), Progress::new("reading the keys"));
     loop {
-        let query = format!("{}&hidden=true{past}", form([("prefix", prefix), ("from", &all.next)]));
+        let query = format!("{}{past}", form([("prefix", prefix), ("from", &all.next)]));
         let bytes = remote.call(Method::GET, &query, Bytes::new()).await?;
         progress.add(bytes.len());
         let mut page = Page::decode(bytes)?;

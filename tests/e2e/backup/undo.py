@@ -229,7 +229,7 @@ def rights(ctx):
     undo("/app/", "--to", revision, "--yes", "-u", owner, code=1, says='the quota of the prefix "/app/"')
     quorate(ctx, "limit", "--prefix", "/app/", "--remove", *endpoints(undo.members), "-u", ROOT)
     undo("/app/", "--to", revision, "--yes", "-u", owner, says=["restore /app/_other", "2 restored"])
-    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, says=["3 already right", "Nothing to change"])
+    undo("/app/", "--to", revision, "--yes", "-u", ROOT, says=["3 already right", "Nothing to change"])
     expect_equal(root.values("/"), {"/app/open": "v"}, "the keys that are not hidden")
     expect_equal([root.v2("GET", key)["value"] for key in ("/app/_secret/key", "/app/_other")], ["v", "v"], "the hidden keys")
 

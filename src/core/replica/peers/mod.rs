@@ -176,7 +176,7 @@ impl Peers {
             let ends = [node.id(), peer];
             if ends.contains(&node.status().leader) || ends.iter().all(|id| node.is_voter(*id)) {
                 let data_stalls = self.stalls.contains(node, peer);
-                let receiver_session = Some(self.links.session(peer));
+                let receiver_session = self.links.session(peer);
                 effects.send_signal(peer, Kind::Ping(Ping { data_stalls, receiver_session, ..ping.clone() }));
             }
         }

@@ -7,7 +7,6 @@ use crate::replica::effects::Token;
 use crate::replica::input::Input;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::{Participation, SplitSign};
-use crate::replica::state::version::BASELINE_VERSION;
 use crate::replica::state::{auth, codec, codec_v3, conf_change};
 use crate::replica::step::Replica;
 use raft::SnapshotStatus;
@@ -61,11 +60,7 @@ impl Replica {
                 self.add_request(now, token, Body::Migration(MigrationStep { step: Some(step) }));
             }
             Input::FinishUpgrade { token } => {
-                // A member asks for the baseline by itself, which must not end the way back from a later version.
-                let version = match self.state() {
-                    state if state.enabled_version < BASELINE_VERSION => BASELINE_VERSION,
-                    state => state.supported_version(),
-                };
+                let version = self.state().supported_version();
                 self.add_request(now, token, Body::EnableVersion(EnableVersion { version }));
             }
             Input::Change { token, change } => {

@@ -65,7 +65,7 @@ impl Replica {
             was_slow: self.placement.was_slow(now),
             leads_term: if self.lessor().is_some() { self.node.status().term } else { 0 },
             open_early_acks: self.ttl.early_ack_note().has_open_early_acks(),
-            space_level: Some(self.admission.own_level().into()),
+            space_level: self.admission.own_level().into(),
             ..Ping::default()
         };
         self.peers.ping(&self.node, &mut self.effects, &mut self.rng, &ping);

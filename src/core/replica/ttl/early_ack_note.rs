@@ -85,7 +85,7 @@ impl EarlyAckNote {
         }
         // A ping from before the start of this process may be older than the note that it has forgotten.
         // Such a ping is not confirmed either: without its date, an older ping could withdraw the note.
-        if self.is_assumed() && ping.receiver_session() != session {
+        if self.is_assumed() && ping.receiver_session != session {
             return false;
         }
         self.newest = (term, ping.sent_micros);
@@ -129,11 +129,7 @@ mod tests {
     fn a_ping_for_an_earlier_process_withdraws_no_assumed_note() {
         for (session, is_open) in [(1, true), (2, false)] {
             let mut note = EarlyAckNote::new(true);
-            note.on_leader_ping(
-                5,
-                2,
-                &Ping { leads_term: 5, receiver_session: Some(session), ..Ping::default() },
-            );
+            note.on_leader_ping(5, 2, &Ping { leads_term: 5, receiver_session: session, ..Ping::default() });
             assert_eq!(note.has_open_early_acks(), is_open);
         }
     }

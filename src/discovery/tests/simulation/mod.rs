@@ -397,7 +397,7 @@ fn the_rules_of_etcd_fail_both_checks() {
     panic!("no seed shows {missing:?}");
 }
 
-/// These are the rules of 0.9.0. Each failing seed must pass with the present ones.
+/// Each seed that fails without a check must pass with it.
 #[test]
 fn each_accident_needs_its_check() {
     for accident in Accident::ALL {

@@ -1,4 +1,4 @@
-//! The complete service in the documentation of 0.9.0. Only compiled.
+//! The complete service in the documentation of 0.10.0. Only compiled.
 
 #![allow(unused, clippy::pedantic, reason = "the example stays as it was")]
 
@@ -71,7 +71,7 @@ fn config() -> Result<Config, Failure> {
     let mut config = Config::new(&host, "data")
         .peer_url((&host, PEER_PORT))
         .cluster_secret(secret)
-        .keep_voters(3, Duration::from_secs(30 * 60))
+        .keep_voters(3, Duration::from_mins(30))
         .memory_bytes(512 << 20);
     config.listen_peer_urls = vec![("::", PEER_PORT).into()];
     if let Ok(name) = env::var("ALL_REPLICAS") {

@@ -1,4 +1,4 @@
-//! The examples in the guide of 0.9.0. The complete programs run, and the other ones are only compiled.
+//! The examples in the guide of 0.10.0. The complete programs run, and the other ones are only compiled.
 
 #![allow(dead_code, clippy::pedantic, reason = "the examples stay as they were")]
 
