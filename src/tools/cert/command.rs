@@ -106,9 +106,10 @@ fn execute(args: &Args) -> Result<String, CertError> {
         Action::Secret => BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()) + "\n",
         Action::Member { members, validity, install_dir } => {
             let mut certs = CertDirectory::create(&args.dir)?;
+            let news = if certs.is_new() { about_new_authorities(&args.dir) } else { String::new() };
             let issue = |member| certs.issue_member(member, validity.duration(), install_dir);
             let issued = members.iter().map(issue).collect::<Result<Vec<_>, _>>()?;
-            list(&issued) + &how_to_install(&args.dir, install_dir)
+            news + &list(&issued) + &how_to_install(&args.dir, install_dir)
         }
         Action::Client { names, validity } => {
             let mut certs = open()?;
@@ -149,6 +150,13 @@ fn list(issued: &[Issued]) -> String {
         format!("{}: certificates of {name}, valid until {}\n", dir.display(), expires.date())
     };
     issued.iter().map(line).collect()
+}
+
+fn about_new_authorities(dir: &Path) -> String {
+    format!(
+        "Created new CAs in {}. An existing cluster refuses their certificates: for that, use its directory with --dir.\n\n",
+        dir.join(AUTHORITIES).display()
+    )
 }
 
 fn how_to_install(dir: &Path, install_dir: &Path) -> String {

@@ -106,6 +106,11 @@ impl CertDirectory {
         })
     }
 
+    /// Whether the authorities have issued nothing yet, so that no cluster can trust them.
+    pub(super) fn is_new(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Writes the directory of a member. `install_dir` is its path on the member's machine.
     pub(super) fn issue_member(
         &mut self,
