@@ -1,6 +1,6 @@
 //! The certificate of the other side of a connection.
 
-use super::authorities::Side;
+use super::chain::Side;
 use super::config::Settings;
 use super::credentials::Credentials;
 use super::expiry::{now, since_epoch};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 /// The longest time between two looks at the clock, which may be adjusted at any time.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// When OpenSSL surely refuses a certificate. It counts whole seconds, with a coarse clock.
+/// When a certificate is surely refused. Its dates have whole seconds.
 const AFTER_EXPIRY: Duration = Duration::from_secs(2);
 
 const LAST_HOUR: Duration = Duration::from_secs(3600);

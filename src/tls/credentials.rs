@@ -1,6 +1,7 @@
 //! Builds the rustls configurations of one port from its files.
 
-use super::authorities::{Authorities, Side};
+use super::authorities::Authorities;
+use super::chain::Side;
 use super::config::{Settings, TUNNEL_PROTOCOL, Verified};
 use super::error::TlsError;
 use super::expiry::{Expiry, since_epoch};
@@ -16,6 +17,8 @@ use std::time::Duration;
 /// Everything that is made from the files.
 pub(crate) struct Credentials {
     pub(super) files: Files,
+    /// The revocation lists that have come with invalid files since. They only add revocations.
+    pub(super) added_lists: Vec<File>,
     /// For connections that this member accepts. `None` without a certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
     /// For connections that this member opens, without protocols.
@@ -32,9 +35,18 @@ impl Credentials {
 
     /// Checks the files together, and builds the configurations.
     pub(super) fn new(files: Files, settings: &Settings) -> Result<Self, TlsError> {
+        Self::with_added_lists(files, Vec::new(), settings)
+    }
+
+    pub(super) fn with_added_lists(
+        files: Files,
+        added_lists: Vec<File>,
+        settings: &Settings,
+    ) -> Result<Self, TlsError> {
+        let added = added_lists.iter().map(File::revocation_lists).collect::<Result<_, _>>()?;
         let lists = files.crl.as_ref().map(File::revocation_lists).transpose()?.unwrap_or_default();
         let expiries = expiries(&files, &lists)?;
-        let authorities = Arc::new(Authorities::new(files.authorities()?, lists));
+        let authorities = Arc::new(Authorities::new(files.authorities()?, lists).and_lists(added));
         let callers = (settings.verified == Verified::Everybody).then(|| Arc::clone(&authorities));
         let servers = match (settings.verified, &settings.server_name) {
             (Verified::Nobody, _) => Servers::Any,
@@ -54,7 +66,7 @@ impl Credentials {
             Arc::new(server)
         });
         let client = Arc::new(client_config(&settings.protocol, files.caller()?, servers));
-        Ok(Self { files, server, client, authorities, expiries })
+        Ok(Self { files, added_lists, server, client, authorities, expiries })
     }
 
     /// Describes what is unwise about the files.

@@ -4,12 +4,12 @@
 //! peer port, opens connections to other members. One function builds the rustls configurations for
 //! all of them (`Credentials::new`), so both ports and both directions apply the same checks.
 //!
-//! rustls speaks the protocol. OpenSSL checks chains and signatures, because the verifier of rustls
-//! refuses certificates that work with etcd: version 1, an authority as end entity, and P-521.
+//! rustls speaks the protocol. OpenSSL checks signatures, because rustls lacks keys that work with
+//! etcd, such as P-521. The module `chain` has the rules for certificates.
 //!
 //! - The files are read again every few seconds. They are replaced as a whole: if one of them is
-//!   invalid, the member keeps the old set, logs the problem, and sets a metric. Clients replace their
-//!   files by the same rules; see `client_files`.
+//!   invalid, the member keeps the old set, logs the problem, and sets a metric. Only new
+//!   revocations count even then. Clients replace their files by the same rules; see `client_files`.
 //! - A connection ends when the certificate of the other side is revoked, and at some time in the last
 //!   hour before it expires ([`SecureStream`]).
 //! - Authorities without a revocation list have revoked nothing, and an expired list stays in use.
@@ -19,6 +19,7 @@
 
 mod authorities;
 mod certificate;
+mod chain;
 mod client;
 mod client_files;
 mod config;

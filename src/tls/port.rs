@@ -1,7 +1,7 @@
 //! The handshakes of one port.
 
-use super::authorities::Side;
 use super::certificate::RemoteCertificate;
+use super::chain::Side;
 use super::config::{AllowedNames, Role, Settings, TUNNEL_PROTOCOL, TlsFiles, TlsProtocol, Verified};
 use super::credentials::Credentials;
 use super::error::TlsError;

@@ -5,6 +5,7 @@
 use super::config::{Role, Verified};
 use super::credentials::Credentials;
 use super::error::TlsError;
+use super::files::File;
 use super::port::TlsPort;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,10 @@ impl TlsPort {
                 () = self.must_reload.notified() => {}
             }
             let port = Arc::clone(&self);
-            let result = tokio::task::spawn_blocking(move || port.read_changed()).await;
+            let result = tokio::task::spawn_blocking(move || {
+                port.read_changed().inspect_err(|_| port.add_revocations())
+            })
+            .await;
             let found = match result {
                 Ok(Ok(None)) => None,
                 Ok(Ok(Some(credentials))) => {
@@ -67,12 +71,34 @@ impl TlsPort {
     /// Returns new credentials if the files have changed.
     fn read_changed(&self) -> Result<Option<Credentials>, TlsError> {
         let old = Arc::clone(&self.credentials.borrow());
-        let Some(files) = old.files.read_changed(&self.settings.files)? else { return Ok(None) };
+        let files = match old.files.read_changed(&self.settings.files)? {
+            Some(files) => files,
+            None if old.added_lists.is_empty() => return Ok(None),
+            None => old.files.clone(),
+        };
         let new = Credentials::new(files, &self.settings)?;
         if self.settings.role == Role::Members && self.settings.verified != Verified::Nobody {
             new.check_as_peer(&old, &self.settings)?;
         }
         Ok(Some(new))
+    }
+
+    /// Applies a new revocation list on top of the old files, so that a bad certificate cannot delay a revocation.
+    fn add_revocations(&self) {
+        let old = Arc::clone(&self.credentials.borrow());
+        let Some(Ok(list)) = self.settings.files.crl.as_deref().map(File::read) else { return };
+        if old.files.crl.iter().chain(&old.added_lists).any(|known| known.content == list.content) {
+            return;
+        }
+        let lists = old.added_lists.iter().cloned().chain([list]).collect();
+        // The caller reports a damaged list together with the other files.
+        if let Ok(new) = Credentials::with_added_lists(old.files.clone(), lists, &self.settings) {
+            tracing::info!(
+                port = self.settings.role.port(),
+                "using the new revocations with the old TLS files"
+            );
+            self.credentials.send_replace(Arc::new(new));
+        }
     }
 
     /// Warns about files of which less than a fifth of their validity is left.

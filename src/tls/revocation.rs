@@ -32,6 +32,11 @@ impl RevocationList {
         self.signer.is_some()
     }
 
+    /// Whether a trusted authority or one of `issuers` has signed the list.
+    pub(super) fn is_signed(&self, issuers: &[X509]) -> bool {
+        self.signer(issuers).is_some()
+    }
+
     fn signer(&self, issuers: &[X509]) -> Option<PKey<Public>> {
         self.signer.clone().or_else(|| signer(&self.list, issuers))
     }
@@ -44,13 +49,13 @@ impl RevocationList {
 }
 
 /// `certificate` is part of a verified chain, and `issuers` are all authorities in this chain.
-pub(super) fn is_revoked(lists: &[RevocationList], certificate: &X509, issuers: &[X509]) -> bool {
+pub(super) fn is_revoked(lists: &[&RevocationList], certificate: &X509, issuers: &[X509]) -> bool {
     let serial = bytes(certificate.serial_number());
     let is_own = |list: &RevocationList| list.is_from_issuer_of(certificate, issuers);
     let is_exception = |list: &RevocationList| {
         let has_signed =
             issuers.contains(certificate) && signer(&list.list, slice::from_ref(certificate)).is_some();
-        has_signed || !is_own(list) && list.signer(issuers).is_some() && lists.iter().any(is_own)
+        has_signed || !is_own(list) && list.is_signed(issuers) && lists.iter().copied().any(is_own)
     };
     lists.iter().any(|list| list.serials.contains(&serial) && !is_exception(list))
 }

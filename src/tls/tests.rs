@@ -286,6 +286,51 @@ async fn a_revoked_certificate_ends_idle_connections() {
 }
 
 #[tokio::test]
+async fn a_port_that_keeps_its_old_files_adds_revocations_and_lifts_none() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let (ca, other) = (Authority::new(dir, "ca"), Authority::new(dir, "other"));
+    ca.revoke(&[1]);
+    let callers = [1, 2, 3].map(|serial| {
+        ca.issue(&serial.to_string(), serial, &["127.0.0.1"]);
+        open(&TlsFiles { crl: None, ..files(dir, &serial.to_string(), "ca") }).unwrap()
+    });
+    ca.issue("a", 9, &["127.0.0.1"]);
+    let port = open(&files(dir, "a", "ca")).unwrap();
+    let following = tokio::spawn(port.clone().follow_files());
+    let accepted_after = async |change: &dyn Fn()| {
+        let mut credentials = port.credentials.subscribe();
+        change();
+        port.reload();
+        wait_for("the reload", credentials.changed()).await.unwrap();
+        let mut accepted = Vec::new();
+        for caller in &callers {
+            accepted.push(connect(caller, "127.0.0.1", &port).await.is_ok());
+        }
+        accepted
+    };
+    other.issue("a", 9, &["127.0.0.1"]);
+    assert_eq!(accepted_after(&|| ca.revoke(&[2])).await, [false, false, true]);
+    assert_eq!(accepted_after(&|| ca.revoke(&[])).await, [false, false, true]);
+    other.revoke(&[3]);
+    let copy_other_list = || _ = fs::copy(dir.join("other.crl"), dir.join("ca.crl")).unwrap();
+    assert_eq!(
+        accepted_after(&copy_other_list).await,
+        [false, false, true],
+        "the numbers of another authority"
+    );
+    let repair = || {
+        ca.revoke(&[1]);
+        ca.issue("a", 10, &["127.0.0.1"]);
+    };
+    accepted_after(&repair).await;
+    eventually("the use of the valid files", async || connect(&callers[1], "127.0.0.1", &port).await.is_ok())
+        .await;
+    assert!(connect(&callers[0], "127.0.0.1", &port).await.is_err());
+    following.abort();
+}
+
+#[tokio::test]
 async fn an_expired_certificate_ends_connections() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path();

@@ -1,6 +1,7 @@
 //! Lets rustls use our checks of certificates and signatures.
 
-use super::authorities::{Authorities, Side, other};
+use super::authorities::Authorities;
+use super::chain::{Side, other};
 use super::client_files::ClientFiles;
 use super::config::{AllowedNames, TlsProtocol, TlsVersion};
 use super::names::{Hosts, common_name};

@@ -198,6 +198,17 @@ def add_unfit_certificates(pki):
     pki.issue("signed-by-signer", 35, "x509", "signer", subject="root")
     pki.join("signed-by-leaf", ["signed-by-leaf", "good"])
 
+    names_serial = "authorityKeyIdentifier=keyid,issuer:always"
+    pki.issue("names-serial", 36, "x509", "ca", extensions=names_serial)
+    pki.run("openssl req -x509 -key other.key -out limited.crt -subj /CN=limited -addext basicConstraints=critical,CA:TRUE,pathlen:0")
+    shutil.copy(pki.dir / "other.key", pki.dir / "limited.key")
+    for name, issuer, options in (("alice", "limited", ""), ("bob", "ca", "-addext keyUsage=digitalSignature")):
+        # The certificate for root names another serial number than that of the client.
+        pki.issue(name, 37, "req", issuer, options=options, subject=name)
+        pki.issue(f"signed-by-{name}", 38, "x509", name, extensions=names_serial, subject="root")
+        pki.issue(name, 39, "req", issuer, options=options, subject=name)
+        pki.join(f"signed-by-{name}", [f"signed-by-{name}", name])
+
 
 @check("setups", timeout=900)
 def setups(ctx):

@@ -41,6 +41,7 @@ FORMS = (
     Form("sha512", key="EC -pkeyopt ec_paramgen_curve:P-384", options="-sha512"),
     Form("ed25519", key="ED25519", ca_key="ED25519"),
     Form("rsa2048-cfssl-list", key=RSA + "2048", ca_key=RSA + "2048", cfssl=True),
+    Form("rsa-pss", ca_key=RSA + "2048", options="-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest"),
     Form("rsa2560", key=RSA + "2560"),
     # With two primes, the search for this key can take a minute.
     Form("rsa8192", key=RSA + "8192 -pkeyopt rsa_keygen_primes:5"),
@@ -97,7 +98,7 @@ class Pki:
             os.link(self.dir / "good.key", self.dir / f"{name}.key")
         subject, host = ("stranger", "DNS:stranger.example") if name == "misnamed" else (subject, "IP:127.0.0.1")
         request = f"openssl req -new -key {name}.key -subj /CN={subject}"
-        result = f"-out {name}.crt -set_serial {serial} {self.form.options} {options}"
+        result = f"-out {name}.crt -set_serial {serial} {self.form.options if issuer != 'other' else ''} {options}"
         if command != "self-signed":
             result += f" -CA {issuer}.crt -CAkey {issuer}.key"
         env = a_year_ago() if name == "expired" else None

@@ -84,6 +84,11 @@ TLS = [
     Setup("a trusted certificate that may sign, but is no authority", f"{MUTUAL} {TRUSTED}", BOTH,
           prepare="cat signer.crt >> trusted.crt",
           probe=lambda member: accepted_callers(member, ("good", "signer", "signed-by-signer")), outcome=[["good", "signer"]] * 4),
+    Setup("a client that is an authority, but may not issue", f"{MUTUAL} {TRUSTED}", BOTH, prepare="cat limited.crt >> trusted.crt",
+          probe=lambda member: accepted_callers(member, ("alice", "signed-by-alice", "bob", "signed-by-bob")), outcome=[["alice", "bob"]] * 4),
+    Setup("an authority that was extended with its key", f"{MUTUAL} {TRUSTED}", BOTH,
+          prepare="openssl req -x509 -key ca.key -subj /CN=ca -days 3650 -out trusted.crt",
+          probe=lambda member: accepted_callers(member, ("good", "names-serial", "foreign")), outcome=[["good", "names-serial"]] * 4),
     Setup("members call with version 1", f"{PEER} {TRUSTED} --peer-client-cert-file good.crt --peer-client-key-file good.key",
           "peer", form="version-1", members=2, recent=True),
     Setup("members call with other hosts", f"{PEER} {TRUSTED} --peer-client-cert-file misnamed.crt --peer-client-key-file good.key "

@@ -1,0 +1,11 @@
+//! The role in which a certificate is checked.
+
+use rustls::pki_types::ServerName;
+
+/// Which side of a connection has a certificate.
+#[derive(Clone, Debug)]
+pub(in crate::tls) enum Side {
+    Client,
+    /// The server was called with this name.
+    Server(ServerName<'static>),
+}
