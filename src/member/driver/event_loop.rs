@@ -410,6 +410,9 @@ impl Driver {
 
         // These steps need the state that the effects have published.
         self.publisher.answer_readers(&self.replica, &self.context);
+        if !self.context.alarms.serves_own_state.initialized() && self.replica.may_serve_own_state() {
+            _ = self.context.alarms.serves_own_state.set(());
+        }
         if self.replica.has_keys() {
             self.notify_range_watchers(revisions);
             self.checkpoint_if_due();

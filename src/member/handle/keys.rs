@@ -62,15 +62,32 @@ impl Handle {
         }
         if consistency == Consistency::Local {
             let running = self.running()?;
+            if !running.alarms.serves_own_state.initialized() {
+                Box::pin(self.await_own_state()).await?;
+            }
             return running.alarms.stall.limit(running.published.view()).await?;
         }
         self.submit_read(consistency).await.map(|(view, _)| view)
     }
 
+    /// Delays a local read after a start. The state is as old as the last stop, so a client could act on a lock that it
+    /// has lost long ago.
+    async fn await_own_state(&self) -> Result<(), BackendError> {
+        let running = self.responsive()?;
+        let barrier = running.requests.join_barrier()?;
+        tokio::select! {
+            biased;
+            _ = running.alarms.serves_own_state.wait() => Ok(()),
+            // This read also limits the time of the wait.
+            confirmed = running.alarms.stall.limit(barrier.wait()) => confirmed?.clone(),
+        }
+    }
+
     /// Returns the state for a local read, unless that read would wait or fail.
     #[cfg(feature = "v3")]
     pub(crate) fn try_read(&self) -> Option<Arc<View>> {
-        self.running().ok().filter(|_| self.refusal().is_none())?.published.try_view()
+        let running = self.running().ok().filter(|running| running.alarms.serves_own_state.initialized())?;
+        self.refusal().is_none().then(|| running.published.try_view())?
     }
 
     /// Like [`Self::read`], for a future of the embedding program. It keeps no state alive if the program
@@ -85,6 +102,8 @@ impl Handle {
         if is_linearizable {
             let barrier = running.requests.join_barrier()?;
             running.alarms.stall.limit(barrier.wait()).await?.clone()?;
+        } else if !running.alarms.serves_own_state.initialized() {
+            Box::pin(self.await_own_state()).await?;
         }
         match running.published.try_view() {
             Some(view) => Ok(view),

@@ -211,3 +211,23 @@ def patroni_moves_to_v3(ctx):
     expect_leader(first, second)
     expect_equal(first.query("select count(*) from t"), 8, "the rows after two failovers")
     expect(not two_primaries.is_set(), "both nodes were primaries at the same time")
+
+
+@check("v3-patroni-after-a-restart-of-its-daemon", timeout=400, slow=True)
+def daemon_of_old_primary(ctx):
+    """Each node knows only its own daemon. That of the primary returns after the failover, with the old key of the leader."""
+    enter_own_network(ctx)
+    members = ctx.static_cluster()
+    first, second = Node(ctx, "pg1", members[:1]), Node(ctx, "pg2", members[1:2])
+    first.start("etcd3")
+    eventually(first.is_primary, 90, "pg1 is the primary", interval=0.5)
+    second.start("etcd3")
+    expect_replication(first, second)
+
+    members[0].stop(60)
+    eventually(lambda: second.is_primary() and not first.is_primary(), 120, "pg2 is the only primary", interval=0.5)
+    expect_equal(second.query("create table committed as select 7 as n; select n from committed"), 7, "the new table")
+    members[0].start()
+    eventually(lambda: first.query("select n from committed") == 7, 120, "pg1 gets the new table", interval=0.5)
+    expect("promoted self to leader" not in first.patroni.output(), "the old primary has taken over")
+    expect(second.is_primary(), "pg2 is no longer the primary")

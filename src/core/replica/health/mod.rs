@@ -65,6 +65,13 @@ impl Health {
         self.lag.is_current(node.ticks(), node.election_ticks()) && !peers.is_stalled(node, raft.leader_id)
     }
 
+    /// Whether this member has applied what its leader had committed a moment ago, whatever its role and its disk.
+    pub(crate) fn is_current(&self, node: &RaftNode) -> bool {
+        let is_ready_leader =
+            node.raft().state == StateRole::Leader && node.state().applied.term == node.raft().term;
+        node.has_keys() && (is_ready_leader || self.lag.is_current(node.ticks(), node.election_ticks()))
+    }
+
     pub(crate) fn reads_starve(&self) -> bool {
         self.reads_starve
     }
