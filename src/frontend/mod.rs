@@ -44,6 +44,7 @@ pub use shared::access::jwt::Jwt;
 pub(crate) use shared::access::passwords::hash_new as hash_password;
 pub use shared::config::{Apis, Browsers, EtcdVersion, Limits, Listeners, Logins, ServeConfig, Timeouts};
 pub use shared::diversion::Diversion;
+pub use shared::diverted::Diverted;
 pub(crate) use shared::peer_urls::check as check_peer_urls;
 #[cfg(test)]
 pub(crate) use shared::registry::judge_write as judge_registry_write;

@@ -7,6 +7,7 @@ use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Condition, Failure, LowSpace, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
 use arc_swap::ArcSwap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
@@ -18,6 +19,8 @@ pub(crate) struct Alarms {
     pub space: AtomicBool,
     /// The disk is full, and the log waits for space.
     pub full: AtomicBool,
+    /// How the data directory was lost; see [`super::disk::presence`].
+    pub lost_directory: OnceLock<String>,
     /// The keyspace has reached its quota.
     pub quota: AtomicBool,
     /// The state of this member differs from the other members. It no longer serves clients.
@@ -45,6 +48,8 @@ pub(crate) struct Alarms {
     pub grants: GrantGate,
     /// Set when this member knows a leader for the first time since its start.
     pub found_leader: SetOnce<()>,
+    /// Set when this member has caught up since its start, or has given up waiting for a leader.
+    pub serves_own_state: SetOnce<()>,
     /// What the last survey has shown about a missing quorum.
     pub lost_quorum: ArcSwap<LostQuorum>,
 }
@@ -86,6 +91,7 @@ impl Alarms {
         ]
         .into_iter()
         .map(|(alarm, active)| (alarm, active.load(Ordering::Relaxed)))
+        .chain([(Alarm::DiskFailed, self.lost_directory.get().is_some())])
     }
 }
 

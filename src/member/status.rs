@@ -2,7 +2,7 @@
 
 use super::metrics::DurationCounts;
 use super::view::{Member, Summary};
-use crate::replica::{AlarmKind, Condition, Probation, RaisedAlarm};
+use crate::replica::{AlarmKind, Condition, DiskHealth, Probation, RaisedAlarm};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,8 @@ pub enum Alarm {
     /// The disk of this member is full. It cannot write its log, and does not count towards a
     /// quorum.
     DiskFull,
+    /// The data directory of this member is gone, or its disk prevents its start.
+    DiskFailed,
     /// The keyspace has reached its quota.
     Quota,
     /// The leader refuses writes that need space.
@@ -125,6 +127,15 @@ impl Status {
         self.raised.iter().any(|alarm| alarm.kind == kind)
     }
 
+    /// Whether this member cannot store entries, because its disk is full, hangs or has failed.
+    pub(crate) fn has_failing_storage(&self) -> bool {
+        // A member that needs a snapshot does not even try to write its log.
+        let cannot_catch_up = self.alarms.contains(&Alarm::NoSpace) && !self.condition.is_current;
+        cannot_catch_up
+            || self.condition.disk == DiskHealth::Stalled
+            || [Alarm::DiskFull, Alarm::DiskFailed].iter().any(|alarm| self.alarms.contains(alarm))
+    }
+
     /// Whether writes are refused for a reason that etcd calls `NOSPACE`.
     pub(crate) fn lacks_space(&self) -> bool {
         [Alarm::WritesRefused, Alarm::Quota, Alarm::DiskFull].iter().any(|alarm| self.alarms.contains(alarm))
@@ -138,6 +149,7 @@ impl Alarm {
         match self {
             Self::NoSpace => "NOSPACE",
             Self::DiskFull => "DISKFULL",
+            Self::DiskFailed => "DISKFAILED",
             Self::Quota => "QUOTA",
             Self::WritesRefused => "WRITESREFUSED",
             Self::Corrupt => "CORRUPT",

@@ -13,6 +13,7 @@ use super::fleet::{addresses, description, door, newcomer, registration, restore
 use super::peer_routes;
 use super::port_settings::{serve_config, texts, transport_config};
 use super::running::{Releases, Server};
+use super::start::failed_disk::{self, FailedDisk};
 use super::start::force_new_cluster::{self, Order};
 use super::start::listen::{KeptPorts, addresses_of};
 use super::start::lone::{self, Checked};
@@ -60,6 +61,9 @@ pub(super) enum Purpose {
     Run,
     /// Its cluster is full, so the daemon first forwards its clients until it has a place.
     Forward,
+    /// Its disk has failed with this error, so the daemon forwards its clients before it tries again.
+    #[cfg_attr(not(feature = "server"), expect(dead_code))]
+    AwaitDisk(String),
     /// It continues without the other members. This order is never stored, so it cannot act twice.
     Recover(Survivors),
 }
@@ -93,11 +97,13 @@ impl Server {
         kept: &mut KeptPorts,
     ) -> Result<Self, StartError> {
         follow::prepare(&config, machine)?;
-        let mut tls = check(&mut config, warnings).await?;
-        let checked =
-            if purpose == Purpose::Run { Box::pin(lone::check(&config, &tls)).await? } else { Checked::Own };
+        let mut disk = probe_disk(&config, machine, &purpose).await;
+        let mut tls = check(&mut config, warnings, &mut disk).await?;
+        let is_ordinary = matches!(purpose, Purpose::Run | Purpose::AwaitDisk(_));
+        let checked = if is_ordinary { Box::pin(lone::check(&config, &tls)).await? } else { Checked::Own };
         if checked == Checked::Discarded {
-            tls = check(&mut config, Vec::new()).await?;
+            disk = FailedDisk::never();
+            tls = check(&mut config, Vec::new(), &mut disk).await?;
         }
         let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
 
@@ -107,9 +113,14 @@ impl Server {
         phase.send_replace("reading the data directory".to_owned());
 
         // A directory in use must fail the start before it serves clients. That of an etcd stays unchanged for now.
-        let (way, locked) = match Way::of(&config) {
-            way @ Way::TakeOver(_) => (way, None),
-            _ => lock_and_choose(&config)?,
+        let way = Way::of(&config);
+        let (way, locked) = match way {
+            Way::TakeOver(_) => (way, None),
+            _ if disk.has_problem() => (way, None),
+            _ => match lock_and_choose(&config) {
+                Err(error) if disk.takes(&error) => (way, None),
+                chosen => chosen?,
+            },
         };
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
         let tasks = Tasks { set: http, stop: watch::Sender::new(false) };
@@ -119,10 +130,15 @@ impl Server {
 
         // The rest of the start may wait for long, so the client port answers health checks already.
         let jwt = super::preflight::load_jwt(&launch.config)?;
-        let (serving, peer_listeners) = launch.serve_clients(ports, jwt, &way, locked.is_none());
+        let (serving, peer_listeners) = launch.serve_clients(ports, jwt, &way);
         let agent = Agent::new(machine, &launch.config, &launch.tls);
+        if let Some((detour, agent)) = serving.detour.clone().zip(agent.clone()) {
+            let (machine, config, tls) = (machine.clone(), launch.config.clone(), launch.tls.clone());
+            let new_forwarder = move || Forwarder::new(&machine, &config, &tls);
+            launch.tasks.spawn_until_stopped(detour.run(agent, serving.handle.clone(), new_forwarder));
+        }
         let (data_dir, member) =
-            launch.get_data(way, locked, &serving, &peer_listeners, agent.as_ref()).await?;
+            launch.get_data((way, locked), disk, &serving, &peer_listeners, agent.as_ref()).await?;
         if launch.is_recovery {
             own_address::note_recovery(&launch.config, &data_dir, &member.identity.peer_urls);
         } else {
@@ -147,11 +163,6 @@ impl Server {
             inbox,
         )?);
         peers.set_hints(addresses::initial_cluster(&launch.config, &serving.handle.summary().members));
-        if let Some((detour, agent)) = serving.detour.zip(agent.clone()) {
-            let (machine, config, tls) = (machine.clone(), launch.config.clone(), launch.tls.clone());
-            let new_forwarder = move || Forwarder::new(&machine, &config, &tls);
-            launch.tasks.spawn_until_stopped(detour.run(agent, serving.handle.clone(), new_forwarder));
-        }
         let signals = launch.start_tasks(&serving.handle, identity, origin, agent, &peers, &driver);
 
         let Launch { config, tls, mut tasks, .. } = launch;
@@ -252,7 +263,6 @@ impl Launch<'_> {
         ports: Ports,
         jwt: Option<frontend::Jwt>,
         way: &Way,
-        takes_over: bool,
     ) -> (Serving, Vec<Listener>) {
         let Self { config, tls, tasks, .. } = self;
         let forwarder = (self.purpose == Purpose::Forward).then(|| Forwarder::new(self.machine, config, tls));
@@ -260,7 +270,7 @@ impl Launch<'_> {
         let detour = (can_forward || forwarder.is_some()).then(|| Detour::new(forwarder.clone()));
         let mut serve_config = frontend::ServeConfig {
             diversion: detour.clone().map(|detour| detour as _),
-            takes_over,
+            takes_over: matches!(way, Way::TakeOver(_)),
             core_runtime: Some(self.core.clone()),
             ..serve_config(config, tls)
         };
@@ -292,8 +302,37 @@ impl Launch<'_> {
         (serving, ports.peers)
     }
 
-    /// Waits for a place if the cluster is full, and opens or creates the data of the member.
+    /// Repeats [`Self::open`] until the disk works. Fails if the locked directory is lost while the start waits.
     async fn get_data(
+        &mut self,
+        (mut way, mut locked): (Way, Option<DataDir>),
+        mut disk: FailedDisk,
+        serving: &Serving,
+        peer_listeners: &[Listener],
+        agent: Option<&Agent>,
+    ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
+        loop {
+            if disk.has_problem() {
+                let _answering = newcomer::serve(self.machine, &self.config, peer_listeners)?;
+                disk.wait(&serving.handle, &self.phase).await;
+                match lock_and_choose(&self.config) {
+                    Err(error) if disk.takes(&error) => continue,
+                    chosen => (way, locked) = chosen?,
+                }
+            }
+            let anchor = locked.as_ref().map(|dir| Arc::clone(dir.anchor()));
+            let opened = tokio::select! {
+                opened = self.open(way.clone(), locked.take(), serving, peer_listeners, agent) => opened,
+                lost = failed_disk::await_loss(anchor) => Err(lost.into()),
+            };
+            if !opened.as_ref().is_err_and(|error| disk.takes(error)) {
+                return opened;
+            }
+        }
+    }
+
+    /// Waits for a place if the cluster is full, and opens or creates the data of the member.
+    async fn open(
         &mut self,
         way: Way,
         locked: Option<DataDir>,
@@ -434,19 +473,36 @@ impl Launch<'_> {
 }
 
 /// Finds the mistakes that need neither a port nor the data, and loads the certificates.
-async fn check(config: &mut Config, mut warnings: Vec<String>) -> Result<TlsPorts, StartError> {
+async fn check(
+    config: &mut Config,
+    mut warnings: Vec<String>,
+    disk: &mut FailedDisk,
+) -> Result<TlsPorts, StartError> {
     // The warnings often explain the error, so they are logged first.
     let checked = super::preflight::check(config, &mut warnings);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    checked?;
+    if !checked.as_ref().is_err_and(|error| disk.takes(error)) {
+        checked?;
+    }
 
     let tls = TlsPorts::open(config)?;
     if !Way::of(config).has_data() {
         Box::pin(super::start::strangers::check_listed(config, &tls)).await?;
     }
     Ok(tls)
+}
+
+/// Only the daemon of a fleet waits for the disk of its member.
+async fn probe_disk(config: &Config, machine: &SharedMachine, purpose: &Purpose) -> FailedDisk {
+    let can_forward = config.can_join_by_itself() && machine.lock().can_forward();
+    let problem = match purpose {
+        Purpose::AwaitDisk(problem) => Some(problem.clone()),
+        Purpose::Run if can_forward && Way::of(config) == Way::Resume => None,
+        _ => return FailedDisk::never(),
+    };
+    FailedDisk::probe(config.data_dir(), problem, config.election_timeout).await
 }
 
 /// Another process may change the directory until this one has its lock, so the choice comes second.

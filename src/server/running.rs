@@ -325,6 +325,13 @@ impl Server {
         self.stop().await
     }
 
+    /// Whether a mount has covered the data directory.
+    #[cfg(feature = "server")]
+    pub(super) fn is_covered(&self) -> bool {
+        let checked = self.data_dir.as_ref().map(|dir| dir.anchor().check());
+        matches!(checked, Some(Err(crate::storage::StorageError::Covered { .. })))
+    }
+
     fn heals(&self) -> bool {
         self.handle.summary().healing_settings().is_on && self.handle.end().is_none()
     }

@@ -14,6 +14,7 @@ use crate::member::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use crate::member::disk::log_reader::{Convert, LogReader};
 use crate::member::disk::log_thread::{DiskJob, LogThread};
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
+use crate::member::disk::presence::Presence;
 use crate::member::driver::clock::ClusterClock;
 use crate::member::driver::context::{DriverContext, KnownStatus, Settings};
 use crate::member::driver::event_loop::Driver;
@@ -35,7 +36,7 @@ use crate::replica::{
     COMMAND_VERSION, CommandVersions, Condition, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
     Thresholds,
 };
-use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
+use crate::storage::{Anchor, Checkpoints, DataDir, Identity, Log, Storage, StorageError};
 use crate::system::supervisor::{self, Supervisor};
 use crate::transport::{MemberKey, PeerIdentity};
 use arc_swap::ArcSwap;
@@ -83,7 +84,10 @@ impl StartedMember {
         let settings = driver_settings(config, &identity, &storage, new_log_bytes);
 
         // The reserve depends on the size of the disk, so the monitor measures once before it runs.
-        let mut disk_monitor = shared.disk_monitor(config, data_dir, ends.stopped.clone());
+        let anchors =
+            [data_dir.anchor(), storage.log.anchor()].into_iter().chain(storage.checkpoints.anchor());
+        let mut disk_monitor =
+            shared.disk_monitor(config, data_dir, shared.presence(anchors), ends.stopped.clone());
         disk_monitor.check();
         // Checkpoints and snapshots leave half of the reserve free for the log.
         storage.checkpoints.set_reserve_bytes(shared.space.reserve_bytes() / 2);
@@ -93,7 +97,7 @@ impl StartedMember {
         let shared_log = SharedLog::new(&log);
         let log_reader = shared.log_reader(&identity, &log, ends.log_reads);
         let watchdog = shared.watchdog(config, &replica, ends.stopped.clone());
-        let log_thread = shared.log_thread(log, &checkpoints, ends.disk_jobs, ends.stopped);
+        let log_thread = shared.log_thread(data_dir, log, &checkpoints, ends.disk_jobs, ends.stopped);
         let context = shared.driver_context(config, driver_ends, checkpoints, data_dir);
         let driver = Driver::new(replica, context, settings);
 
@@ -212,9 +216,24 @@ impl Shared {
         }
     }
 
-    fn disk_monitor(&self, config: &Config, data_dir: &DataDir, stopped: Receiver<()>) -> DiskMonitor {
+    fn presence<'a>(&self, anchors: impl Iterator<Item = &'a Arc<Anchor>>) -> Presence {
+        Presence {
+            anchors: anchors.cloned().collect(),
+            alarms: Arc::clone(&self.alarms),
+            driver: self.driver.clone(),
+        }
+    }
+
+    fn disk_monitor(
+        &self,
+        config: &Config,
+        data_dir: &DataDir,
+        presence: Presence,
+        stopped: Receiver<()>,
+    ) -> DiskMonitor {
         DiskMonitor {
             dirs: [data_dir.log_path(), data_dir.state_path()],
+            presence,
             space: Arc::clone(&self.space),
             reserve: config.disk_reserve_bytes,
             alarms: Arc::clone(&self.alarms),
@@ -258,12 +277,16 @@ impl Shared {
 
     fn log_thread(
         &self,
+        data_dir: &DataDir,
         log: Arc<Log>,
         checkpoints: &Arc<Checkpoints>,
         jobs: mpsc::UnboundedReceiver<DiskJob>,
         stopped: Receiver<()>,
     ) -> LogThread {
+        // Each write checks these, so one is better than two.
+        let separate = Some(data_dir.anchor()).filter(|member| !member.contains(log.anchor()));
         LogThread {
+            presence: self.presence(separate.into_iter().chain([log.anchor()])),
             log,
             cleanup: BackgroundThread::default(),
             checkpoints: Arc::clone(checkpoints),
@@ -457,8 +480,12 @@ fn election_ticks(config: &Config) -> usize {
 /// full disk delays neither the core nor the log.
 fn save_cluster_times(data_dir: &DataDir, times: &Receiver<(u64, u64)>) {
     for (term, ms) in times {
-        if let Err(error) = data_dir.save_clock(term, ms) {
-            tracing::warn!(%error, "could not save the cluster time; after a restart, keys may expire later");
+        match data_dir.save_clock(term, ms) {
+            // The alarm reports a lost directory.
+            Ok(()) | Err(StorageError::Gone { .. } | StorageError::Covered { .. }) => {}
+            Err(error) => {
+                tracing::warn!(%error, "could not save the cluster time; after a restart, keys may expire later")
+            }
         }
     }
 }

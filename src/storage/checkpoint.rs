@@ -9,8 +9,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::anchor::Anchor;
 use super::database::{self, Records};
 use super::error::{IoContext, StorageError};
 use super::files::{self, TMP_SUFFIX};
@@ -35,8 +36,8 @@ pub struct Checkpoints {
     /// A snapshot that waits for [`Self::adopt`].
     received: Mutex<Option<ReceivedCheckpoint>>,
     reserve_bytes: u64,
-    /// Whether no file in `dir` may be changed.
-    read_only: bool,
+    /// `None` if no file in `dir` may be changed.
+    anchor: Option<Arc<Anchor>>,
 }
 
 /// A checkpoint that was read and verified.
@@ -59,6 +60,7 @@ impl Checkpoints {
         // A killed process may have renamed a checkpoint without an fsync of the directory. The
         // checkpoints must be durable before the log is compacted.
         files::sync_dir(dir)?;
+        let anchor = Some(Arc::new(Anchor::open(dir)?));
         let names = files::names(dir)?;
         for name in names.iter().filter(|name| name.ends_with(TMP_SUFFIX)) {
             files::remove(&dir.join(name))?;
@@ -74,7 +76,7 @@ impl Checkpoints {
             .map(|manifest| manifest.at())
             .collect();
         kept.sort_unstable();
-        Ok(Checkpoints { kept: Mutex::new(kept), read_only: false, ..Self::read_only(dir) })
+        Ok(Checkpoints { kept: Mutex::new(kept), anchor, ..Self::read_only(dir) })
     }
 
     /// Opens the checkpoints in `dir` for reading, without changing any file.
@@ -84,8 +86,17 @@ impl Checkpoints {
             kept: Mutex::default(),
             received: Mutex::default(),
             reserve_bytes: 0,
-            read_only: true,
+            anchor: None,
         }
+    }
+
+    pub(crate) fn anchor(&self) -> Option<&Arc<Anchor>> {
+        self.anchor.as_ref()
+    }
+
+    /// Must precede each step that changes a file by its path.
+    fn check_anchor(&self) -> Result<(), StorageError> {
+        self.anchor.as_deref().map_or(Ok(()), Anchor::check)
     }
 
     /// Sets the disk space that is reserved for the log, in bytes. Checkpoints do not use it.
@@ -124,9 +135,10 @@ impl Checkpoints {
             0 => self.reserve_bytes,
             _ => self.reserve_bytes.min(files::disk_space(&self.dir)?.free.saturating_sub(log_bytes)),
         };
+        self.check_anchor()?;
         let saved = Self::write(&tmp, at, records, reserve_bytes)
             .and_then(|()| self.rename_complete(&tmp, at, &mut kept));
-        if saved.is_err() {
+        if saved.is_err() && self.check_anchor().is_ok() {
             let _ = files::remove(&tmp);
         }
         saved
@@ -139,6 +151,7 @@ impl Checkpoints {
         at: LogPosition,
         kept: &mut Vec<LogPosition>,
     ) -> Result<(), StorageError> {
+        self.check_anchor()?;
         let path = self.dir.join(dir_name(at.index));
         if path.exists() {
             self.rename_damaged(&path)?;
@@ -155,6 +168,7 @@ impl Checkpoints {
     /// Creates the directory for a snapshot that arrives. Removes that of an earlier snapshot, so that
     /// only one needs disk space.
     pub(crate) fn begin_receiving(&self) -> Result<IncomingCheckpoint, StorageError> {
+        self.check_anchor()?;
         self.set_received(None);
         IncomingCheckpoint::create(&self.dir, self.reserve_bytes)
     }
@@ -197,11 +211,14 @@ impl Checkpoints {
     /// Verifies the newest checkpoint and removes all others. If the newest is damaged, renames it
     /// and keeps the next one instead.
     fn remove_older(&self, kept: &mut Vec<LogPosition>) -> Result<(), StorageError> {
+        self.check_anchor()?;
         while let [.., newest] = kept[..]
             && kept.len() >= KEPT
         {
             let path = self.dir.join(dir_name(newest.index));
-            match Manifest::read(&path).and_then(|manifest| manifest.verify(&path)) {
+            let verified = Manifest::read(&path).and_then(|manifest| manifest.verify(&path));
+            self.check_anchor()?;
+            match verified {
                 Ok(()) => {}
                 Err(e @ StorageError::Corrupt { .. }) => {
                     tracing::error!("checkpoint {}: {e}", newest.index);
@@ -319,8 +336,11 @@ impl Checkpoints {
         let mut out_of_space = None;
         // Try other file systems if the disk is full, because the member must start nevertheless.
         let (memory, temporary) = (PathBuf::from("/dev/shm"), std::env::temp_dir());
-        let parents =
-            if self.read_only { vec![temporary, memory] } else { vec![self.dir.clone(), memory, temporary] };
+        let parents = if self.anchor.is_none() {
+            vec![temporary, memory]
+        } else {
+            vec![self.dir.clone(), memory, temporary]
+        };
         for parent in parents {
             let read = files::temporary_dir(&parent).and_then(|copy| {
                 manifest.copy_verified(path, copy.path())?;
@@ -348,6 +368,7 @@ impl Checkpoints {
 
     /// Renames a damaged checkpoint, and returns its new path.
     fn rename_damaged(&self, path: &Path) -> Result<PathBuf, StorageError> {
+        self.check_anchor()?;
         let aside = files::with_suffix(path, DAMAGED_SUFFIX);
         files::remove(&aside)?;
         fs::rename(path, &aside).context("renaming a damaged checkpoint", path)?;

@@ -6,10 +6,12 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::anchor::Anchor;
 use super::checkpoint::Checkpoints;
 use super::database::Records;
 use super::error::{IoContext, StorageError, is_out_of_space};
@@ -17,6 +19,7 @@ use super::files;
 use super::identity::Identity;
 use super::layout;
 use super::log_dir::{self, LogDir};
+use super::log_meta::SyncedBatch;
 use super::recovery::{Recovered, Storage, recover};
 use super::unread_log::UnreadLog;
 
@@ -36,6 +39,7 @@ const ADVICE_NOTE: &str = "delete it, unless its name is \"diverged\": then let 
 pub struct DataDir {
     member: PathBuf,
     log: PathBuf,
+    anchor: Arc<Anchor>,
     /// File with an flock(2). The kernel releases the lock even if the process is killed.
     _lock: File,
 }
@@ -60,14 +64,16 @@ impl DataDir {
         restrict_mode(&member)?;
         // Until now, other users may have been able to add links.
         layout::inspect(path, wal_dir, AUDIENCE)?;
+        let anchor = Arc::new(Anchor::open(&member)?);
         let lock = take_lock(&member.join("lock"))?;
+        anchor.check()?;
         for name in files::names(&member)?.iter().filter(|name| name.ends_with(files::TMP_SUFFIX)) {
             files::remove(&member.join(name))?;
         }
         check_writable(&member)?;
         files::create_dir(&member.join("notes"))?;
         let log = LogDir::find(&member, wal_dir, AUDIENCE)?.record(&member)?;
-        Ok(DataDir { member, log, _lock: lock })
+        Ok(DataDir { member, log, anchor, _lock: lock })
     }
 
     /// Locks an existing directory, without changing anything in it.
@@ -85,7 +91,7 @@ impl DataDir {
         let lock = open_for_lock(&files::options(), &lock_path).context("opening", &lock_path)?;
         lock_exclusively(&lock, &lock_path)?;
         let log = LogDir::find(&member, None, AUDIENCE)?.path;
-        Ok(DataDir { member, log, _lock: lock })
+        Ok(DataDir { anchor: Arc::new(Anchor::open(&member)?), member, log, _lock: lock })
     }
 
     /// Whether a process has locked the directory. Unlike the functions that open it, this does not wait for the lock.
@@ -99,7 +105,12 @@ impl DataDir {
     pub(crate) fn open_beside_etcd(path: &Path) -> Result<DataDir, StorageError> {
         let member = path.join("member");
         let lock = take_lock(&member.join("lock"))?;
-        Ok(DataDir { log: LogDir::find(&member, None, AUDIENCE)?.path, member, _lock: lock })
+        let log = LogDir::find(&member, None, AUDIENCE)?.path;
+        Ok(DataDir { anchor: Arc::new(Anchor::open(&member)?), member, log, _lock: lock })
+    }
+
+    pub(crate) fn anchor(&self) -> &Arc<Anchor> {
+        &self.anchor
     }
 
     /// The identity of the member; `None` before [`DataDir::create_identity`].
@@ -113,6 +124,7 @@ impl DataDir {
     ///
     /// Fails with [`StorageError::Unusable`] if there is a different identity.
     pub fn create_identity(&self, identity: &Identity) -> Result<(), StorageError> {
+        self.anchor.check()?;
         let path = self.identity_path();
         match self.identity()? {
             Some(found) if found == *identity => Ok(()),
@@ -130,6 +142,7 @@ impl DataDir {
 
     /// Replaces the identity durably and atomically, to change its format.
     pub(crate) fn replace_identity(&self, identity: &Identity) -> Result<(), StorageError> {
+        self.anchor.check()?;
         identity.write(&self.identity_path())
     }
 
@@ -168,6 +181,7 @@ impl DataDir {
     ///
     /// Does not fsync, so the reading may be lost or damaged after a power cut. It is only a hint.
     pub fn save_clock(&self, term: u64, ms: u64) -> Result<(), StorageError> {
+        self.anchor.check()?;
         let path = self.clock_path();
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&term.to_le_bytes());
@@ -211,8 +225,10 @@ impl DataDir {
         &self,
         build: impl Fn(Records) -> T,
     ) -> Result<(UnreadLog, Checkpoints, Option<Recovered<T>>), StorageError> {
+        self.anchor.check()?;
         let checkpoints = Checkpoints::open(&self.state_path())?;
         let mut log = UnreadLog::open(&self.log_path())?;
+        self.anchor.check()?;
         let cluster_id = self.identity()?.map(|identity| identity.cluster_id);
         let recovered = recover(cluster_id, &checkpoints, &mut log, build)?;
         Ok((log, checkpoints, recovered))
@@ -225,6 +241,7 @@ impl DataDir {
 
     /// Removes the log and the checkpoints that an interrupted first start has left.
     pub(crate) fn remove_storage(&self) -> Result<(), StorageError> {
+        self.anchor.check()?;
         // Without a log, any checkpoint can be loaded. A log without its checkpoint would be an error.
         files::remove(&self.log_path())?;
         files::sync_parent(&self.log)?;
@@ -248,6 +265,7 @@ impl DataDir {
     }
 
     fn note_path(&self, name: &str) -> Result<PathBuf, StorageError> {
+        self.anchor.check()?;
         let notes = self.member.join("notes");
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if name.is_empty() || !name.chars().all(is_allowed) {
@@ -255,6 +273,15 @@ impl DataDir {
             return Err(StorageError::io("naming a note in", &notes, source));
         }
         Ok(notes.join(name))
+    }
+}
+
+/// Waits for an fsync on each disk of a data directory, without its lock. Changes nothing, and leaves errors to a start.
+pub(crate) fn try_sync(data_dir: &Path) {
+    let member = data_dir.join("member");
+    let log = LogDir::find(&member, None, AUDIENCE).map(|log| log.path.join(SyncedBatch::NAME));
+    for path in [member].into_iter().chain(log) {
+        _ = File::open(path).and_then(|file| file.sync_all());
     }
 }
 

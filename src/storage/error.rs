@@ -32,6 +32,19 @@ pub enum StorageError {
         /// The problem and the remedy.
         reason: String,
     },
+    /// The directory was deleted, moved or unmounted while it was in use.
+    #[error("{} was deleted, moved or unmounted", .path.display())]
+    Gone {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// A mount has hidden the directory while it was in use.
+    #[error("a mount has covered {}; start again to use that volume. What was stored before stays below the mount",
+        .path.display())]
+    Covered {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The file was written by a newer version of Quorate.
     #[error("{} has format {found}, but this version reads formats up to {supported}; start the version that wrote it, or a newer one",
         .path.display())]

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
+use super::anchor::Anchor;
 use super::error::{ADVICE_REJOIN, IoContext, StorageError};
 use super::files;
 use super::log_damage::{engine_error, files_with_suffix, log_files, missing_batches, open_error};
@@ -41,6 +42,7 @@ impl MessageExt for RaftEntry {
 /// The raft log. Threads can share it; a mutex serializes their writes.
 pub struct Log {
     dir: PathBuf,
+    anchor: Arc<Anchor>,
     engine: Engine<LogFileSystem>,
     health: Arc<Health>,
     state: Mutex<State>,
@@ -78,7 +80,8 @@ impl Log {
         files::create_dir(dir)?;
         sync_and_evict(dir)?;
         let health = Arc::new(Health::default());
-        let file_system = Arc::new(LogFileSystem::new(Arc::clone(&health)));
+        let anchor = Arc::new(Anchor::open(dir)?);
+        let file_system = Arc::new(LogFileSystem::new(Arc::clone(&anchor), Arc::clone(&health)));
         let config = config(dir, file_size)?;
         // The engine panics if a file lacks its last entries, and another one follows.
         let open = std::panic::AssertUnwindSafe(|| Engine::open_with_file_system(config, file_system));
@@ -96,7 +99,7 @@ impl Log {
             return Err(missing_batches(dir, acknowledged, &meta));
         }
         let state = Mutex::new(State { meta, synced, unsynced: false });
-        Ok(Log { dir: dir.to_path_buf(), engine, health, state })
+        Ok(Log { dir: dir.to_path_buf(), anchor, engine, health, state })
     }
 
     /// Removes what a crash has left. All entries must have been verified, because the repair of a
@@ -281,6 +284,10 @@ impl Log {
     /// The directory of the log.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    pub(crate) fn anchor(&self) -> &Arc<Anchor> {
+        &self.anchor
     }
 
     fn write(

@@ -17,14 +17,17 @@
 //! also write this metadata. On a journaling file system, it then also writes the metadata changes
 //! of other programs.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
+use rustix::fs::{AtFlags, Mode, OFlags, openat, renameat, unlinkat};
 
+use super::anchor::Anchor;
 use super::error::is_out_of_space;
 use super::files;
 
@@ -84,21 +87,26 @@ impl Health {
     }
 }
 
-/// Opens the files of raft-engine.
-#[derive(Debug, Default)]
+/// Opens the files of raft-engine. They are all in one directory, which a later mount cannot replace.
+#[derive(Debug)]
 pub(crate) struct LogFileSystem {
+    anchor: Arc<Anchor>,
     health: Arc<Health>,
 }
 
 impl LogFileSystem {
-    pub(crate) fn new(health: Arc<Health>) -> LogFileSystem {
-        LogFileSystem { health }
+    pub(crate) fn new(anchor: Arc<Anchor>, health: Arc<Health>) -> LogFileSystem {
+        LogFileSystem { anchor, health }
     }
 
-    fn open_with(&self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<LogFile> {
-        let inner = options.read(true).mode(0o644).open(path)?;
+    fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<LogFile> {
+        let inner = openat(self.anchor.dir(), name(path), flags | OFlags::CLOEXEC, Mode::from(0o644))?.into();
         Ok(LogFile { inner, path: path.to_path_buf(), health: Arc::clone(&self.health) })
     }
+}
+
+fn name(path: &Path) -> &OsStr {
+    path.file_name().unwrap_or_default()
 }
 
 impl FileSystem for LogFileSystem {
@@ -108,21 +116,24 @@ impl FileSystem for LogFileSystem {
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
         self.health.check()?;
-        self.open_with(path.as_ref(), File::options().write(true).create(true).truncate(false))
+        self.open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
-        self.open_with(path.as_ref(), File::options().write(permission == Permission::ReadWrite))
+        self.open_with(
+            path.as_ref(),
+            if permission == Permission::ReadWrite { OFlags::RDWR } else { OFlags::RDONLY },
+        )
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
         self.health.check()?;
-        fs::remove_file(path)
+        Ok(unlinkat(self.anchor.dir(), name(path.as_ref()), AtFlags::empty())?)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
         self.health.check()?;
-        fs::rename(from, to)
+        Ok(renameat(self.anchor.dir(), name(from.as_ref()), self.anchor.dir(), name(to.as_ref()))?)
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<Self::Reader> {

@@ -28,6 +28,7 @@
 //! - An incomplete write at the end of the log was never acknowledged. It is removed when the log
 //!   is opened.
 //! - Identity, notes and manifests are replaced atomically.
+//! - Nothing is written at a path that no longer leads to the locked directory; see `anchor`.
 //! - After a failed fsync of the log, every later write to it fails. An fsync is never retried,
 //!   because the kernel may already have dropped the data.
 //!
@@ -35,6 +36,7 @@
 //! but no other rules of raft.
 
 mod access;
+mod anchor;
 mod before_recovery;
 mod check;
 mod checkpoint;
@@ -65,12 +67,14 @@ mod tests;
 mod unlocked_notes;
 mod unread_log;
 
+pub(crate) use anchor::Anchor;
 pub(crate) use before_recovery::{before_recoveries, discard_member, move_before_recovery};
 pub(crate) use check::read_stopped;
 pub use check::{CheckReport, check};
 pub use checkpoint::{Checkpoints, LoadedCheckpoint};
 pub(crate) use checksum::Checksum;
 pub use data_dir::DataDir;
+pub(crate) use data_dir::try_sync;
 pub use database::Records;
 pub use error::StorageError;
 pub(crate) use fence::ETCD_DATABASE;

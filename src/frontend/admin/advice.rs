@@ -82,6 +82,11 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
     let (meaning, remedy) = match name {
         "NOSPACE" => ("its disk is nearly full", FREE_SPACE),
         "DISKFULL" => ("its disk is full", FREE_SPACE),
+        "DISKFAILED" => (
+            "its data directory is gone, or its disk has failed",
+            "Unless other members are healthy, first run `quorate backup --local --out FILE` on its machine. Its log names \
+             the cause (repair.md).",
+        ),
         "QUOTA" => {
             ("the keys have reached the quota", "Delete keys, or raise -quota-backend-bytes on all members.")
         }

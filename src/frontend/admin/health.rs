@@ -138,7 +138,11 @@ fn probe(mut checks: Vec<Check>, only: Option<&[u8]>, query: &Query) -> Response
 pub(crate) fn ok_to_stop(app: &App) -> Response {
     let status = app.member.status();
     let does_not_vote = matches!(app.member.refusal(), Some(BackendError::Removed | BackendError::Corrupt));
-    let problem = if status.condition.can_stop || does_not_vote {
+    let has_last_copy =
+        app.member.lost_directory().is_some() && status.alarms.contains(&Alarm::WritesRefused);
+    let problem = if has_last_copy {
+        Some("the data directory is gone, and the memory of this member may have the only copy of the keys")
+    } else if status.condition.can_stop || does_not_vote {
         None
     } else if status.condition.leader == 0 {
         Some("there is no leader, so the cluster may already lack a quorum")

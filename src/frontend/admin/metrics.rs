@@ -23,6 +23,11 @@ const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 pub(crate) async fn text(app: &App) -> Result<String, String> {
     let quotas = super::limits::quotas_for_metrics(app).await;
     let mut metrics = Metrics::default();
+    if app.member.waits_for_disk() {
+        // It does not know the users, so anybody may read this.
+        app.member.metrics(&mut metrics);
+        return metrics.encode();
+    }
     member(&mut metrics, app);
     operations(&mut metrics, &app.counters);
     requests(&mut metrics, &app.counters);

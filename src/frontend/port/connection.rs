@@ -20,6 +20,7 @@ use crate::frontend::http::chunks::Events;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::shared::affinity::{Affinity, Migrate};
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::diverted::Diverted;
 use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
 use crate::frontend::shared::statistics::counters::ConnectionCount;
 use crate::tls::{HANDSHAKE_BYTE, RemoteCertificate, Socket, TlsPort};
@@ -82,15 +83,18 @@ pub(super) async fn serve(
         (Socket::Left(socket), Some(diversion)) if !client.is_monitor => {
             // A forwarder has half as many slots from its start.
             let needs_second = diversion.is_well().is_none();
-            match diversion.divert(socket, tls.is_some()) {
+            match diversion.divert(Diverted::new(socket), tls.is_some()) {
                 Ok(work) => {
                     let second = needs_second.then(|| slot.second());
-                    if second.as_ref().is_none_or(Option::is_some) {
-                        Box::pin(keep_slot(work, slot, server)).await;
+                    if second.as_ref().is_some_and(Option::is_none) {
+                        return;
                     }
-                    return;
+                    match Box::pin(keep_slot(work, &mut slot, &mut server)).await {
+                        Some(diverted) if diverted.has_returned() => Socket::Left(diverted.into_socket()),
+                        _ => return,
+                    }
                 }
-                Err(socket) => Socket::Left(socket),
+                Err(diverted) => Socket::Left(diverted.into_socket()),
             }
         }
         (socket, _) => socket,
@@ -104,13 +108,18 @@ pub(super) async fn serve(
 }
 
 /// Runs a diverted connection. It does not depend on this server, so it continues after a shutdown.
-async fn keep_slot(work: BoxFuture<'static, ()>, mut slot: Slot, mut server: watch::Receiver<ServerState>) {
+async fn keep_slot(
+    work: BoxFuture<'static, Diverted>,
+    slot: &mut Slot,
+    server: &mut watch::Receiver<ServerState>,
+) -> Option<Diverted> {
     let mut task = tokio::spawn(work);
     tokio::select! {
-        _ = &mut task => {}
+        ended = &mut task => return ended.ok(),
         () = slot.lost() => task.abort(),
         _ = server.changed() => {}
     }
+    None
 }
 
 /// Serves a connection that the client has begun to use.

@@ -125,6 +125,10 @@ async fn respond_to(
     if !is_for_keys {
         connection.describe_request(name, b"", Instant::now());
     }
+    let is_for_monitors = matches!(
+        route,
+        Ok(Route::Health | Route::Live(_) | Route::Ready(_) | Route::OkToStop | Route::Metrics)
+    );
     let wanted = Wanted::of_request(app, &route, request, connection);
     let mut response = match route {
         Ok(Route::Keys(key)) => keys::handle(app, key, request, connection).await,
@@ -192,6 +196,10 @@ async fn respond_to(
         if Box::pin(request_body::read(app, request, app.config.limits.max_body_bytes)).await.is_err() {
             response = response::closing(response);
         }
+    }
+    if is_for_monitors && app.config.diversion.as_ref().is_some_and(|it| it.is_detour()) {
+        // The next request of this client may need another member.
+        response = response::closing(response);
     }
     if let Some(cors) = cors {
         cors.add_to(response.headers_mut());

@@ -82,7 +82,9 @@ pub(crate) async fn check(
 ) -> Result<Route, Rejection> {
     let requirement = requirement(&route);
     // The operator has opened a port for metrics so that they need no credentials. In etcd 3, they never do.
-    let is_open = connection.is_monitor() || app.config.apis.is_etcd3 && matches!(route, Route::Metrics);
+    // A member that waits for its disk shows only its alarm, as `/health` does.
+    let has_open_metrics = app.config.apis.is_etcd3 || app.member.waits_for_disk();
+    let is_open = connection.is_monitor() || has_open_metrics && matches!(route, Route::Metrics);
     if is_open || matches!(requirement, Requirement::Nothing | Requirement::Key) {
         return Ok(route);
     }

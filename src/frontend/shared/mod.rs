@@ -7,6 +7,7 @@ mod back_off;
 pub(super) mod client_memory;
 pub(super) mod config;
 pub(crate) mod diversion;
+pub(crate) mod diverted;
 pub(crate) mod download;
 pub(super) mod gate;
 mod granted;

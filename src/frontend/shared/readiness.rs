@@ -62,7 +62,9 @@ fn is_listed_wrongly(app: &App, status: &Status) -> bool {
 
 fn why_writes_fail(app: &App, status: &Status, audience: Audience) -> Option<String> {
     let has_alarm = |alarm| status.alarms.contains(&alarm);
-    if has_alarm(Alarm::DiskFull) {
+    if let Some(loss) = app.member.lost_directory() {
+        Some(format!("{loss}; unless other members are healthy, save a backup before this member stops"))
+    } else if has_alarm(Alarm::DiskFull) {
         Some("the disk of this member is full; free some space".to_owned())
     } else if has_alarm(Alarm::Quota) {
         let summary = app.member.summary();

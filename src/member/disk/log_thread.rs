@@ -7,10 +7,11 @@
 //! without writing them. A full disk is the exception, because the failed write leaves nothing
 //! behind and all earlier writes are complete. The thread then waits for space and retries.
 //! Meanwhile the member acknowledges no entries, so it does not count towards a quorum, but it
-//! continues to serve reads.
+//! continues to serve reads. The same holds, without the retries, after its directory is lost.
 
 use super::background::BackgroundThread;
 use super::monitor::FreeSpace;
+use super::presence::Presence;
 use crate::limits::LogLimit;
 use crate::member::alarms::Alarms;
 use crate::member::driver::input::DriverInput;
@@ -50,6 +51,7 @@ pub(crate) struct LogThread {
     /// Removes the files of compacted entries.
     pub cleanup: BackgroundThread,
     pub checkpoints: Arc<Checkpoints>,
+    pub presence: Presence,
     pub jobs: mpsc::UnboundedReceiver<DiskJob>,
     pub driver: mpsc::Sender<DriverInput>,
     pub stats: Arc<ServerStats>,
@@ -65,11 +67,26 @@ impl LogThread {
     /// Runs until the driver is dropped, or until a job fails.
     pub(crate) fn run(mut self) {
         while let Some(first) = self.jobs.blocking_recv() {
-            if let Err(error) = self.run_batch(first) {
-                // Fails only if the driver has stopped.
-                let _ = self.driver.blocking_send(DriverInput::Fatal(error.to_string()));
-                return;
+            if self.presence.was_lost() {
+                return self.refuse_writes();
             }
+            match self.run_batch(first) {
+                Ok(()) if !self.presence.was_lost() => {}
+                // The send fails only if the driver has stopped.
+                Err(error) if !self.presence.is_lost() => {
+                    return drop(self.driver.blocking_send(DriverInput::Fatal(error.to_string())));
+                }
+                _ => return self.refuse_writes(),
+            }
+        }
+    }
+
+    /// Lets all writes wait until the member stops.
+    fn refuse_writes(mut self) {
+        while self.driver.blocking_send(DriverInput::Replica(Input::DiskFull)).is_ok()
+            && self.stopped.recv_timeout(FULL_DISK_RETRY) == Err(RecvTimeoutError::Timeout)
+        {
+            while self.jobs.try_recv().is_ok() {}
         }
     }
 
@@ -174,6 +191,7 @@ impl LogThread {
         // Waits for the previous thread.
         self.cleanup = BackgroundThread::default();
         let (log, driver, stopped) = (Arc::clone(&self.log), self.driver.clone(), self.stopped.clone());
+        let presence = self.presence.clone();
         self.cleanup = BackgroundThread::spawn("log-files", move || {
             loop {
                 match log.remove_unused_files() {
@@ -181,6 +199,7 @@ impl LogThread {
                         crash_point!("compact.done");
                         break;
                     }
+                    Err(_) if presence.is_lost() => break,
                     Err(error) if error.is_out_of_space() => {
                         if stopped.recv_timeout(FULL_DISK_RETRY) != Err(RecvTimeoutError::Timeout) {
                             break;
@@ -234,8 +253,11 @@ impl LogThread {
         Ok(())
     }
 
+    /// An fsync also succeeds in a deleted directory, so the directory must be seen afterwards.
     fn report_persisted(&self, number: u64) {
-        let _ = self.driver.blocking_send(DriverInput::Replica(Input::Persisted { number }));
+        if !self.presence.is_lost() {
+            let _ = self.driver.blocking_send(DriverInput::Replica(Input::Persisted { number }));
+        }
     }
 }
 

@@ -6,3 +6,4 @@ pub(crate) mod checkpoint_plan;
 pub(crate) mod log_reader;
 pub(crate) mod log_thread;
 pub(crate) mod monitor;
+pub(crate) mod presence;

@@ -6,6 +6,7 @@
 //!
 //! The leader decides whether the cluster refuses writes (`replica::LowSpace`).
 
+use super::presence::Presence;
 use crate::member::alarms::Alarms;
 use crate::member::driver::input::DriverInput;
 use crate::replica::{Input, SpaceLevel};
@@ -41,6 +42,8 @@ pub(crate) struct FreeSpace {
     level: AtomicI32,
     /// The file system reports its size.
     has_size: AtomicBool,
+    /// It has reported a free inode. Some never do, although they create files.
+    counts_inodes: AtomicBool,
 }
 
 fn level_of(free: u64, reserve: u64, before: SpaceLevel) -> SpaceLevel {
@@ -84,7 +87,10 @@ impl FreeSpace {
         self.free.store(i64::try_from(measured.free).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.has_size.store(measured.total > 0, Ordering::Relaxed);
         let before = SpaceLevel::try_from(self.level.load(Ordering::Relaxed)).unwrap_or_default();
-        let inodes = RESERVE_INODES.min(measured.total_inodes / RESERVE_SHARE).min(reserve);
+        let has_inodes = measured.free_inodes > 0;
+        let counts_inodes = self.counts_inodes.fetch_or(has_inodes, Ordering::Relaxed) || has_inodes;
+        let total_inodes = if counts_inodes { measured.total_inodes } else { 0 };
+        let inodes = RESERVE_INODES.min(total_inodes / RESERVE_SHARE).min(reserve);
         let level =
             level_of(measured.free, reserve, before).max(level_of(measured.free_inodes, inodes, before));
         self.level.store(level.into(), Ordering::Relaxed);
@@ -96,6 +102,7 @@ impl FreeSpace {
 pub(crate) struct DiskMonitor {
     /// The directories of the log and the checkpoints, which may be on different disks.
     pub dirs: [PathBuf; 2],
+    pub presence: Presence,
     pub space: Arc<FreeSpace>,
     /// The configured reserve in bytes.
     pub reserve: Option<u64>,
@@ -110,7 +117,13 @@ pub(crate) struct DiskMonitor {
 impl DiskMonitor {
     pub(crate) fn run(mut self) {
         while self.stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            self.check();
+            if self.presence.is_lost() {
+                // The member passes on its leadership and its vote, as with a full disk.
+                let level = SpaceLevel::Exhausted;
+                _ = self.driver.try_send(DriverInput::Replica(Input::DiskSpace { level }));
+            } else {
+                self.check();
+            }
         }
     }
 
@@ -203,7 +216,10 @@ mod tests {
     #[test]
     fn inodes_count_as_space() {
         let space = FreeSpace::default();
-        for (free_inodes, level) in [(300, Ample), (299, Filling), (99, Low), (11, Exhausted), (400, Ample)] {
+        let never_counted = [(0, Ample); 2];
+        let counted =
+            [(300, Ample), (299, Filling), (99, Low), (11, Exhausted), (0, Exhausted), (400, Ample)];
+        for (free_inodes, level) in never_counted.into_iter().chain(counted) {
             assert_eq!(
                 space.update(DiskSpace { free_inodes, total_inodes: 5_000, ..measured(100) }, None),
                 level

@@ -33,7 +33,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use hyper::{Request, Response};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 
@@ -48,6 +48,8 @@ struct Shared {
     phase: watch::Receiver<String>,
     /// Whether this member creates the cluster, which has no users yet.
     is_founding: bool,
+    /// Whether the start has had to wait for the disk.
+    waits_for_disk: AtomicBool,
     token_problem: ArcSwapOption<super::TokenProblem>,
     leftovers: ArcSwap<Leftovers>,
     long_work: LongWork,
@@ -78,6 +80,7 @@ impl Handle {
             running: SetOnce::new(),
             phase,
             is_founding,
+            waits_for_disk: AtomicBool::new(false),
             token_problem: ArcSwapOption::empty(),
             leftovers: ArcSwap::default(),
             long_work: LongWork::new(),
@@ -87,6 +90,19 @@ impl Handle {
 
     pub(crate) fn set_running(&self, running: Running) {
         assert!(self.0.running.set(running).is_ok(), "a member starts only once");
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.0.running.initialized()
+    }
+
+    /// Raises [`Alarm::DiskFailed`](super::Alarm::DiskFailed) until the member runs.
+    pub(crate) fn set_waits_for_disk(&self) {
+        self.0.waits_for_disk.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.0.waits_for_disk.load(Ordering::Relaxed) && !self.is_running()
     }
 
     pub(crate) fn long_work(&self) -> &LongWork {

@@ -75,7 +75,8 @@ impl Handle {
     /// Returns the member's view of the cluster.
     pub fn status(&self) -> Status {
         let Ok(running) = self.running() else {
-            return Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
+            let alarms = Vec::from_iter(self.waits_for_disk().then_some(Alarm::DiskFailed));
+            return Status { start_phase: self.0.phase.borrow().clone(), alarms, ..Status::default() };
         };
         let known = running.status.load();
         let now = if self.is_stalled() { known.condition.outdated() } else { known.condition.clone() };
@@ -108,6 +109,11 @@ impl Handle {
             status.awaited_voters.clone_from(&running.alarms.lost_quorum.load().awaited_voters);
         }
         status
+    }
+
+    /// Says how the data directory of the running member was lost, if it was.
+    pub(crate) fn lost_directory(&self) -> Option<&str> {
+        self.running().ok()?.alarms.lost_directory.get().map(String::as_str)
     }
 
     /// Says which thread has stalled, if one has.
@@ -179,7 +185,12 @@ impl Handle {
 
     /// Adds the member's own metrics.
     pub fn metrics(&self, metrics: &mut Metrics) {
-        let Ok(running) = self.running() else { return };
+        let Ok(running) = self.running() else {
+            if self.waits_for_disk() {
+                write_alarms(metrics, [(Alarm::DiskFailed, true)].into_iter());
+            }
+            return;
+        };
         let (peers, space) = (running.peers.connected() as f64, &running.space);
         running.stats.write_metrics(metrics);
         write_v3_metrics(metrics, &self.summary(), &running.watches.ranges);

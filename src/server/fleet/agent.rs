@@ -14,7 +14,7 @@ use crate::server::config::Config;
 use crate::server::start::join::{self, Joined, RETRY_INTERVAL};
 use crate::server::start::strangers;
 use crate::server::tls::TlsPorts;
-use crate::storage::Identity;
+use crate::storage::{Identity, Owner};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +81,17 @@ impl Agent {
     /// Returns an agent for [`SharedMachine::keep_route`].
     pub(super) fn for_route(&self) -> Self {
         Self { machine: self.machine.keep_route(), ..self.clone() }
+    }
+
+    /// Lets a route find the other members without the discovery service, and no other cluster.
+    pub(super) fn remember_members(&self, handle: &Handle) {
+        if handle.is_running() {
+            self.machine.remember_members(handle);
+        } else if let Ok(Some(owner)) = Owner::of(&self.config.data_dir()) {
+            let request =
+                JoinRequest { cluster: Some(owner.cluster_id), id: owner.member_id, ..self.request() };
+            self.machine.lock().resume(request);
+        }
     }
 
     /// Waits until the cluster has formed, has admitted this machine, or is full. `own_id` is the ID that the

@@ -102,6 +102,10 @@ impl ClientPorts {
         }
     }
 
+    pub(super) fn has_tls(&self) -> bool {
+        self.schemes.contains(&Scheme::Tls)
+    }
+
     /// Returns the path to each member, by its id.
     ///
     /// The member at `peer_url` has just answered, and has a usable path only if that accepts connections. Its

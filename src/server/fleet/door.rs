@@ -111,9 +111,7 @@ async fn join(
             },
         ));
     }
-    let mut request: JoinRequest = serde_json::from_slice(&body).map_err(|_| {
-        (StatusCode::BAD_REQUEST, "the request is invalid; a release before 0.9.0 must be upgraded first")
-    })?;
+    let mut request: JoinRequest = serde_json::from_slice(&body).map_err(|_| INVALID)?;
     if !door.is_fresh(&request.challenge) {
         return Err((StatusCode::FORBIDDEN, "the challenge has expired"));
     }
@@ -175,7 +173,7 @@ impl Doorway {
             applied: summary.raft_index,
             outlook: status.condition.outlook.as_deref(),
             is_current: status.healthy,
-            is_unfit: status.condition.is_on_probation || status.alarms.contains(&Alarm::DiskFull),
+            is_unfit: status.condition.is_on_probation || status.has_failing_storage(),
             is_split: status.alarms.contains(&Alarm::Split),
             is_certified,
         })

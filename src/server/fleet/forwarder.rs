@@ -14,6 +14,7 @@ use super::client_ports::{ClientPorts, Scheme};
 use super::shared_machine::SharedMachine;
 use super::shared_route::SharedRoute;
 use crate::fleet::{Action, Route};
+use crate::frontend::Diverted;
 use crate::member::handle::Handle;
 use crate::net::tcp::tune;
 use crate::server::StartError;
@@ -25,7 +26,6 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -90,6 +90,10 @@ impl Forwarder {
         retire
     }
 
+    pub(super) fn has_tls_clients(&self) -> bool {
+        self.shared.ports.has_tls()
+    }
+
     pub(super) async fn await_healthy_member(&self) {
         _ = self.shared.route.subscribe().wait_for(|route| route.is_well).await;
     }
@@ -106,7 +110,11 @@ impl Forwarder {
         }
     }
 
-    async fn forward(self: Arc<Self>, route: watch::Receiver<Route>, mut client: TcpStream, uses_tls: bool) {
+    async fn forward(&self, route: watch::Receiver<Route>, client: &mut Diverted, uses_tls: bool) {
+        // A health check must not wait for another member.
+        if std::future::poll_fn(|context| client.poll_passes(context)).await.is_err() {
+            return;
+        }
         let connected = async {
             loop {
                 let chosen = route.borrow().clone();
@@ -123,9 +131,9 @@ impl Forwarder {
             return;
         };
         // A Unix socket has none of these options.
-        _ = tune(&client);
+        _ = tune(client.socket());
         tokio::select! {
-            _ = tokio::io::copy_bidirectional(&mut client, &mut member) => {}
+            _ = tokio::io::copy_bidirectional(client, &mut member) => {}
             () = self.shared.left(number) => {}
         }
     }
@@ -166,15 +174,18 @@ impl Forwarder {
 impl Forwarder {
     pub(super) fn divert(
         self: Arc<Self>,
-        client: TcpStream,
+        mut client: Diverted,
         uses_tls: bool,
-    ) -> Result<BoxFuture<'static, ()>, TcpStream> {
+    ) -> Result<BoxFuture<'static, Diverted>, Diverted> {
         // This comes first, so that `keep_route` cannot end in between.
         let route = self.shared.route.subscribe();
         if self.retired.is_cancelled() {
             return Err(client);
         }
-        Ok(Box::pin(self.forward(route, client, uses_tls)))
+        Ok(Box::pin(async move {
+            self.forward(route, &mut client, uses_tls).await;
+            client
+        }))
     }
 
     pub(super) fn is_well(&self) -> Option<bool> {

@@ -9,7 +9,7 @@
 //! | `client`, `door`, `proof` | the two ends of the question on the peer port, and their proofs |
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
-//! | `detour` | does the same while the member waits for its disk |
+//! | `detour` | does the same while the storage of the member fails |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
 //! | `address_watch` | checks and corrects the address of `-peer-addr auto` |
 //! | `own_address` | updates the listed address of the only voter |

@@ -1,6 +1,7 @@
 //! The [`Machine`] that the tasks of a process share.
 
 use crate::fleet::{Machine, Settings};
+use crate::member::handle::Handle;
 use crate::server::config::Config;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,6 +33,12 @@ impl SharedMachine {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
         self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the addresses that a member knows, for the time in which it cannot serve.
+    pub(crate) fn remember_members(&self, handle: &Handle) {
+        let urls = handle.summary().members.values().flat_map(|member| member.peer_urls.clone()).collect();
+        self.lock().follow(handle.status().cluster_id, urls);
     }
 
     /// Reads the clock of the machine.

@@ -16,6 +16,7 @@ use super::{ServerError, StartError};
 use crate::fleet::Readiness;
 use crate::logging;
 use crate::member::StopCause;
+use crate::storage::StorageError;
 use orders::{Answer, Mailbox, Order};
 use std::ops::ControlFlow::{Break, Continue};
 use std::process::ExitCode;
@@ -155,10 +156,16 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
         Ok(hangup) => hangup,
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
-    let machine = SharedMachine::new(&settings, true);
+    let mut machine = SharedMachine::new(&settings, true);
     let (mut warnings, mut purpose, mut kept) = (warnings, Purpose::Run, KeptPorts::default());
     let (mut address, mut order) = (AddressWatch::new(&settings, &machine), None::<Order>);
+    let mut has_other_directory = false;
     loop {
+        if std::mem::take(&mut has_other_directory) {
+            // What the machine has learned belongs to the data that it has left.
+            machine = SharedMachine::new(&settings, true);
+            (address, order) = (AddressWatch::new(&settings, &machine), None);
+        }
         let mailbox = Mailbox::new(&settings.data_dir());
         let phase = watch::Sender::default();
         let reporter = tokio::spawn(report_start(systemd, phase.subscribe(), machine.clone()));
@@ -182,6 +189,14 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
         };
         let launched = match launched {
             Break(Ok(server)) => Break(server),
+            Break(Err(StartError::Storage(
+                lost @ (StorageError::Gone { .. } | StorageError::Covered { .. }),
+            ))) => {
+                tracing::warn!("starting again: {lost}");
+                has_other_directory = true;
+                tasks.shutdown().await;
+                Continue(settings.clone())
+            }
             Break(Err(error)) => return fail_to_start(&error, &config, &mailbox, order).await,
             Continue(moved) => {
                 tasks.shutdown().await;
@@ -206,6 +221,15 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
                 Err(end) if end.cause() == StopCause::Superseded && !needs_operator(&config) => {
                     Continue((Purpose::Run, None))
                 }
+                Err(end) if end.cause() == StopCause::Disk && server.is_covered() => {
+                    tracing::warn!("starting again: {end}");
+                    has_other_directory = true;
+                    Continue((Purpose::Run, None))
+                }
+                Err(end) if end.cause() == StopCause::Disk && config.can_join_by_itself() && config.standby => {
+                    machine.remember_members(&member);
+                    Continue((Purpose::AwaitDisk(end.to_string()), None))
+                }
                 ended => Break(ended.map(|()| "request")),
             },
             _ = terminate.recv() => Break(Ok("SIGTERM")),
@@ -226,7 +250,9 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
                 return stop(server, systemd, ended).await;
             }
         };
+        let is_for_disk = has_other_directory || matches!(purpose, Purpose::AwaitDisk(_));
         match server.stop_at_once().await {
+            Err(error) if error.cause() == StopCause::Disk && is_for_disk => {}
             Err(error) if error.cause() != StopCause::Superseded => return fail(&error.to_string()),
             _ => {}
         }

@@ -3,6 +3,7 @@
 pub(super) mod advertised;
 pub(crate) mod bootstrap;
 mod dns;
+pub(super) mod failed_disk;
 pub(super) mod follow;
 pub(super) mod force_new_cluster;
 pub(crate) mod join;

@@ -6,6 +6,10 @@ use crate::replica::effects::RaftStatus;
 use crate::replica::log::latency::DiskHealth;
 use crate::replica::step::Replica;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A member that starts serves its old state after this time without a leader. A running leader calls it much sooner.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// The condition of a member. The server publishes it whenever any field has changed.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -28,8 +32,8 @@ pub struct Condition {
     pub low_space: Option<LowSpace>,
     /// See [`RaftStatus::disk`].
     pub disk: DiskHealth,
-    /// Whether this follower drops new entries, because too many wait for its full or stalled disk.
-    pub waits_for_disk: bool,
+    /// Whether this member has applied what its leader had committed a moment ago. It can do so without a working disk.
+    pub is_current: bool,
     /// See [`Replica::reserve`].
     pub reserve: Option<Reserve>,
     /// See [`Replica::outlook`].
@@ -48,11 +52,16 @@ impl Condition {
 }
 
 impl Replica {
+    /// Whether a member that has just started may begin to answer local reads: it has caught up, or has found no leader.
+    pub fn may_serve_own_state(&self) -> bool {
+        let ticks = u32::try_from(self.health.leaderless_ticks(&self.node)).unwrap_or(u32::MAX);
+        self.health.is_current(&self.node) || self.node.config().tick.saturating_mul(ticks) >= LEADER_WAIT
+    }
+
     /// The present condition of this member.
     pub fn condition(&self) -> Condition {
         let RaftStatus { term, leader, leads, commit, low_space, healthy, disk, can_stop } = self.status();
         let (state, reserve, outlook) = (self.state(), self.reserve(), self.outlook());
-        let writes = self.log.writes();
         // Raft lets only a voter time out, so a standby would remember its last leader for ever.
         let forgets_leader = self.has_lost_leader() && !state.membership.voters.contains(&self.node.id());
         Condition {
@@ -65,9 +74,7 @@ impl Replica {
             can_stop,
             low_space,
             disk,
-            waits_for_disk: !leads
-                && writes.is_full()
-                && (writes.is_disk_full() || disk == DiskHealth::Stalled),
+            is_current: self.health.is_current(&self.node),
             reserve,
             outlook: outlook.cloned(),
             is_on_probation: self.is_on_probation(),
