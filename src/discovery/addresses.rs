@@ -41,7 +41,9 @@ pub(crate) fn hints<'a>(
 
     // The registration of the cluster does not say which member has which address.
     let mut unknown = registered.remove(&cluster).unwrap_or_default();
-    unknown.retain(|url| !own_urls.contains(url) && (has_moved || !is_listed(url)));
+    unknown.retain(|url| {
+        !crate::fleet::is_key_url(url) && !own_urls.contains(url) && (has_moved || !is_listed(url))
+    });
     for (id, ..) in listed.filter(|(.., votes)| *votes) {
         registered.entry(id).or_default().extend_from_slice(&unknown);
     }

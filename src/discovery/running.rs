@@ -1,8 +1,8 @@
 //! Lets a token lead to the present members of its cluster, after the founders are gone.
 //!
 //! A cluster that heals itself keeps one more registration at its token. The key is the id of the cluster,
-//! and the value has the peer URLs of all members, under the name `quorate-cluster`. Every discovery service
-//! stores such a registration. Founders ignore it, because it is beyond the size of the cluster.
+//! and the value has the peer URLs of all members, under the name `quorate-cluster`. An only member adds its
+//! key. Every discovery service stores such a registration. Founders ignore it, because it is beyond the size of the cluster.
 //!
 //! The registration also says that the cluster has data. From then on, nobody founds it again. If the
 //! service loses the token, the leader creates it again with this registration.
@@ -12,7 +12,7 @@ use super::registrar::Registrar;
 use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
-use crate::fleet::{Claim, LoneStep, Token};
+use crate::fleet::{Claim, LoneStep, Token, key_url};
 use crate::text::setting::Audience;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -52,40 +52,23 @@ pub(crate) async fn read_token(
     attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
-/// Like [`Token::step_for_lone`], but a claim is the member's own only if its data directory `may_have_claimed` the token.
-///
-/// All members that have begun with the default settings have the same cluster ID, and one of them may have got the address
-/// with which another one has claimed the token.
-pub(crate) fn lone_step(
-    token: &Token,
-    cluster: u64,
-    peer_urls: &[String],
-    has_data: bool,
-    may_have_claimed: bool,
-) -> LoneStep {
-    token.step_for_lone(cluster, if may_have_claimed { peer_urls } else { &[] }, has_data)
-}
-
 /// Takes an unused token for a cluster with a single member, and returns its size. Returns `None` if it belongs to
-/// another cluster. A claim can be repeated. It waits for the service as long as a founder does.
+/// another cluster. A claim can be repeated with the same `key`, which the member must have stored. It waits for the service as long as a founder does.
 pub(crate) async fn claim_token(
     service: &DiscoveryService,
     cluster_id: ClusterId,
-    cluster: u64,
+    (cluster, key): (u64, u64),
     peer_urls: &[String],
 ) -> Result<Option<usize>, DiscoveryError> {
     let mut service = Registrar::new(service, Timing::default())?;
     loop {
         let (registry, _) = service.registry().await?;
-        match registry
-            .owner(cluster_id)
-            .map_or(Token::Open, Token::Owned)
-            .step_for_lone(cluster, peer_urls, true)
-        {
+        match registry.owner(cluster_id).map_or(Token::Open, Token::Owned).step_for_lone(cluster, key, true) {
             LoneStep::Continue => return Ok(Some(registry.size)),
             // Another machine may be faster, so only the next read shows the result.
             LoneStep::Claim if !registry.has(cluster) => {
-                service.register(cluster, &registration_value(CLUSTER_NAME, peer_urls)).await?;
+                let urls = [peer_urls, &[key_url(key)]].concat();
+                service.register(cluster, &registration_value(CLUSTER_NAME, &urls)).await?;
             }
             LoneStep::Claim | LoneStep::Discard | LoneStep::Refuse => return Ok(None),
         }

@@ -42,10 +42,6 @@ const FIRST_KEY_OWNER: &str = "first-key-owner";
 /// Name of the note with a hash of the token or the list with which the member last ran, as JSON. It may be missing.
 const BOOTSTRAP_SETTINGS: &str = "bootstrap-settings";
 
-/// Name of the note with the peer URLs with which the member is about to take a token, as JSON. It exists until the member
-/// has recorded the result.
-const TOKEN_CLAIM: &str = "token-claim";
-
 /// Name of the note with the size of a token that the member has taken, as JSON. It exists until the cluster has that size.
 const TOKEN_SIZE: &str = "token-size";
 
@@ -136,18 +132,6 @@ pub(crate) fn bootstrap_settings(data_dir: &Path) -> Option<u64> {
 
 pub(crate) fn save_bootstrap_settings(dir: &DataDir, hash: u64) -> Result<(), StorageError> {
     save_json(dir, BOOTSTRAP_SETTINGS, &hash)
-}
-
-pub(crate) fn token_claim(dir: &DataDir) -> Result<Option<Vec<String>>, StorageError> {
-    read_json(dir, TOKEN_CLAIM)
-}
-
-pub(crate) fn save_token_claim(dir: &DataDir, peer_urls: &[String]) -> Result<(), StorageError> {
-    save_json(dir, TOKEN_CLAIM, &peer_urls)
-}
-
-pub(crate) fn forget_token_claim(dir: &DataDir) -> Result<(), StorageError> {
-    dir.remove_note(TOKEN_CLAIM)
 }
 
 pub(crate) fn token_size(dir: &DataDir) -> Result<Option<u32>, StorageError> {

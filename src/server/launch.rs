@@ -443,6 +443,7 @@ impl Launch<'_> {
             tasks.spawn_until_stopped(registration::keep_registered(
                 service,
                 !config.peers.is_empty(),
+                identity.incarnation,
                 handle.clone(),
             ));
         }

@@ -51,4 +51,4 @@ pub use protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 pub use readiness::{MemberStart, Readiness, StartSignal};
 pub use route::{ClientPath, Route};
 pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Settings};
-pub use token::{Claim, LoneStep, Token, TokenOwner};
+pub use token::{Claim, LoneStep, Token, TokenOwner, is_key_url, key_url};

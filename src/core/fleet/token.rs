@@ -2,6 +2,23 @@
 
 use std::collections::BTreeMap;
 
+/// Ends the URL that stands for a key. RFC 2606 reserves the domain, so no machine can have this address.
+const KEY_URL_END: &str = ".invalid:1";
+
+/// Names the key with this fingerprint in the registration of a cluster. Every discovery service stores a URL.
+///
+/// Members that have begun alone can have the same cluster ID and the same address, so only their keys tell them apart.
+#[must_use]
+pub fn key_url(fingerprint: u64) -> String {
+    format!("http://{fingerprint:016x}{KEY_URL_END}")
+}
+
+/// Whether a registered URL stands for a key instead of an address.
+#[must_use]
+pub fn is_key_url(url: &str) -> bool {
+    url.ends_with(KEY_URL_END)
+}
+
 /// The state of a token at its service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token {
@@ -20,7 +37,7 @@ pub struct TokenOwner {
     pub id: u64,
     /// The names and peer URLs of its founders, by id. Empty if the cluster has claimed an open token.
     pub founders: BTreeMap<u64, (String, Vec<String>)>,
-    /// The peer URLs of its members, if it has registered them.
+    /// The peer URLs of its members, if it has registered them. An only member adds its [`key_url`].
     pub present_urls: Option<Vec<String>>,
 }
 
@@ -29,7 +46,9 @@ impl TokenOwner {
     #[must_use]
     pub fn peer_urls(&self) -> Vec<String> {
         let of_founders = || self.founders.values().flat_map(|(_, urls)| urls.clone()).collect();
-        self.present_urls.clone().unwrap_or_else(of_founders)
+        let mut urls = self.present_urls.clone().unwrap_or_else(of_founders);
+        urls.retain(|url| !is_key_url(url));
+        urls
     }
 }
 
@@ -76,13 +95,13 @@ pub enum LoneStep {
 }
 
 impl Token {
-    /// Decides for the only member of `cluster`, which is at `peer_urls`.
+    /// Decides for the only member of `cluster`, whose key has this fingerprint.
     #[must_use]
-    pub fn step_for_lone(&self, cluster: u64, peer_urls: &[String], has_data: bool) -> LoneStep {
-        // All members that have begun with the default settings have the same cluster ID.
+    pub fn step_for_lone(&self, cluster: u64, key: u64, has_data: bool) -> LoneStep {
         let is_own = |owner: &TokenOwner| {
             owner.id == cluster
-                && (!owner.founders.is_empty() || owner.present_urls.as_deref() == Some(peer_urls))
+                && (!owner.founders.is_empty()
+                    || owner.present_urls.iter().flatten().any(|url| *url == key_url(key)))
         };
         match self {
             Self::Owned(owner) if is_own(owner) => LoneStep::Continue,
@@ -105,17 +124,20 @@ fn a_lone_member_runs_only_with_its_own_token() {
             present_urls: Some(urls.split(' ').map(str::to_owned).collect()),
         })
     };
+    let [own, twin] = [1, 2].map(|key| format!("address {}", key_url(key)));
+    let Token::Owned(owner) = owned(7, false, &own) else { unreachable!() };
+    assert_eq!(owner.peer_urls(), ["address"], "nobody calls a key");
     for (token, without_data, with_data) in [
         (Token::Open, Discard, Claim),
         (Token::Missing(String::new()), Discard, Refuse),
-        (owned(7, false, "own"), Continue, Continue),
+        (owned(7, false, &own), Continue, Continue),
         (owned(7, true, "earlier"), Continue, Continue),
-        (owned(8, false, "own"), Discard, Refuse),
-        (owned(8, true, "own"), Discard, Refuse),
-        (owned(7, false, "other"), Discard, Refuse),
-        (owned(7, false, "own other"), Discard, Refuse),
+        (owned(8, false, &own), Discard, Refuse),
+        (owned(8, true, &own), Discard, Refuse),
+        (owned(7, false, "address"), Discard, Refuse),
+        (owned(7, false, &twin), Discard, Refuse),
     ] {
-        let steps = [false, true].map(|has_data| token.step_for_lone(7, &["own".to_owned()], has_data));
+        let steps = [false, true].map(|has_data| token.step_for_lone(7, 1, has_data));
         assert_eq!(steps, [without_data, with_data], "{token:?}");
     }
 }

@@ -4,7 +4,7 @@
 //! alarm `SPLIT`, they no longer write to the token.
 
 use crate::discovery::{self, DiscoveryService, RunningCluster, Unregistered};
-use crate::fleet::Claim;
+use crate::fleet::{Claim, key_url};
 use crate::member::handle::Handle;
 use crate::member::{Alarm, TokenProblem, ids};
 use crate::text::setting::Audience;
@@ -18,8 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often it checks the token. The service may have lost it, or a former leader may have written to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// `has_peers` says that the settings name members, so that new machines can do without the token.
-pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, handle: Handle) {
+/// `has_peers` says that the settings name members, so that new machines can do without the token. `key` is the
+/// fingerprint of this member.
+pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, key: u64, handle: Handle) {
     let mut checked: Option<(Vec<String>, Instant)> = None;
     let mut logged: Option<Discriminant<Unregistered>> = None;
     loop {
@@ -35,6 +36,9 @@ pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, 
             summary.members.values().flat_map(|member| member.peer_urls.clone()).collect();
         peer_urls.sort_unstable();
         peer_urls.dedup();
+        if summary.members.len() == 1 {
+            peer_urls.push(key_url(key));
+        }
         if checked.as_ref().is_some_and(|(known, at)| *known == peer_urls && at.elapsed() < CHECK_INTERVAL) {
             continue;
         }

@@ -197,15 +197,15 @@ pub(super) async fn join_if_running(
 ) -> Result<Option<RecoveredMember>, StartError> {
     let key = first_key(config, dir)?;
     let member = match Box::pin(agent.seek_before_restore(phase, fingerprint(&key), founder_id)).await? {
-        Outcome::MayFound => None,
-        Outcome::Joined(joined) => Some(create_joining_member(config, dir, joined, Some(key))?),
+        Outcome::MayFound => return Ok(None),
+        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(key))?,
         Outcome::Forward(members) => return Err(StartError::Full { members }),
         Outcome::Founders(..) | Outcome::Restart | Outcome::NotOffered(_) => {
             unreachable!("this machine does not register, and may found a cluster")
         }
     };
     notes::forget_first_key(dir)?;
-    Ok(member)
+    Ok(Some(member))
 }
 
 /// Members that are at this step too do not answer, so the wait is short.
@@ -326,7 +326,7 @@ pub(super) fn new_identity(
     }
 }
 
-fn first_key(config: &Config, dir: &DataDir) -> Result<PrivateKey, StorageError> {
+pub(super) fn first_key(config: &Config, dir: &DataDir) -> Result<PrivateKey, StorageError> {
     let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
     notes::first_key(
         dir,
@@ -334,7 +334,7 @@ fn first_key(config: &Config, dir: &DataDir) -> Result<PrivateKey, StorageError>
     )
 }
 
-fn fingerprint(key: &PrivateKey) -> u64 {
+pub(super) fn fingerprint(key: &PrivateKey) -> u64 {
     MemberKey::new(&key.0).fingerprint()
 }
 

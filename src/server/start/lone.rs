@@ -11,6 +11,7 @@
 //! | keys | another cluster | keeps its data, and does not start |
 
 use super::bootstrap::history_limits;
+use super::member::RecoveredMember;
 use super::resume::resume;
 use super::{dns, join};
 use crate::discovery;
@@ -18,10 +19,11 @@ use crate::fleet::LoneStep;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::member::{ids, notes};
+use crate::replica::LogPosition;
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, Config};
 use crate::server::tls::TlsPorts;
-use crate::storage::{self, DataDir, Owner};
+use crate::storage::{self, DataDir, Identity, Owner};
 use crate::text::quoted;
 use crate::text::setting::Setting;
 use std::time::Duration;
@@ -57,14 +59,16 @@ pub(in crate::server) async fn check(config: &Config, tls: &TlsPorts) -> Result<
 
     let dir = DataDir::open_with_wal(&data_dir, config.wal_dir.as_deref())?;
     let Some(identity) = dir.identity()? else { return Ok(Checked::Own) };
-    let recovered = resume(&dir, identity, history_limits(config))?.recovered;
+    let RecoveredMember { identity, recovered, .. } = resume(&dir, identity, history_limits(config))?;
     let mut state = recovered.state;
     state.replay(&recovered.entries).map_err(StartError::Damaged)?;
-    // Data without the note is from etcd or from an earlier release, which knew its token by these signs.
+    // Data without the note is from etcd or from an earlier release, which knew its token by these signs. A restore has the
+    // settings of self-healing before it has ever run.
+    let has_healed = state.healing.is_some() && state.applied != LogPosition::FOUNDING;
     let founder_id =
         config.discovery_service().map(|service| ids::member_id(&owner.peer_urls, service.token()));
     let has_used_settings =
-        state.healing.is_some() || notes::is_founded_by_token(&dir)? || founder_id == Some(owner.member_id);
+        has_healed || notes::is_founded_by_token(&dir)? || founder_id == Some(owner.member_id);
     if state.members.len() > 1 || (noted.is_none() && has_used_settings) {
         return Ok(Checked::Own);
     }
@@ -73,8 +77,7 @@ pub(in crate::server) async fn check(config: &Config, tls: &TlsPorts) -> Result<
 
     let checked = match config.bootstrap() {
         Ok(Bootstrap::Discovery { service }) => {
-            let has_had_token = has_used_settings || notes::is_restored(&dir)?;
-            check_token(config, &dir, &service, owner.cluster_id, has_data, has_had_token).await?
+            check_token(config, &dir, &service, &identity, has_data).await?
         }
         Ok(_) if !has_data => Checked::Discarded,
         Err(error) if !has_data => return Err(error.into()),
@@ -105,31 +108,26 @@ async fn check_token(
     config: &Config,
     dir: &DataDir,
     service: &discovery::DiscoveryService,
-    cluster: u64,
+    identity: &Identity,
     has_data: bool,
-    has_had_token: bool,
 ) -> Result<Checked, StartError> {
-    let urls = config.own_peer_urls();
+    let (cluster, key) = (identity.cluster_id, identity.incarnation);
     let token = discovery::await_token(service, ids::cluster_id).await?;
-    let may_have_claimed = has_had_token || notes::token_claim(dir)?.as_ref() == Some(&urls);
-    let size = match discovery::lone_step(&token, cluster, &urls, has_data, may_have_claimed) {
+    let size = match token.step_for_lone(cluster, key, has_data) {
         LoneStep::Discard => return Ok(Checked::Discarded),
         LoneStep::Refuse => None,
         // A start may have ended between the claim and the notes.
         LoneStep::Continue if notes::is_founded_by_token(dir)? => return Ok(Checked::Own),
         LoneStep::Continue | LoneStep::Claim => {
-            notes::save_token_claim(dir, &urls)?;
-            discovery::claim_token(service, ids::cluster_id, cluster, &urls).await?
+            discovery::claim_token(service, ids::cluster_id, (cluster, key), &config.own_peer_urls()).await?
         }
     };
     let Some(size) = size else {
-        notes::forget_token_claim(dir)?;
         return Err(refusal(config, "its discovery token belongs to another cluster"));
     };
     tracing::info!(url = %service, "this member has taken the unused discovery token");
     notes::save_token_size(dir, size)?;
     notes::save_founded_by_token(dir)?;
-    notes::forget_token_claim(dir)?;
     Ok(Checked::Own)
 }
 

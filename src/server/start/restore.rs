@@ -4,15 +4,18 @@
 //! `-initial-cluster`. Then they start from the same state. Their ids also depend on the backup, so
 //! members of the old cluster, and members that were restored from another backup, cannot join.
 //!
-//! With a discovery token, one member is restored alone. It takes the token first, so the others can only join it.
+//! With a discovery token, one member is restored alone. It stores a new key, derives its IDs from that, and takes the
+//! token in the name of that key. So the others can only join it, also if they are restored with the same flags.
 
 use super::bootstrap::{
-    FoundingMember, history_limits, initial_hard_state, initialize, join_if_running, name_and_urls, with_ids,
+    FoundingMember, fingerprint, first_key, history_limits, initial_hard_state, initialize, join_if_running,
+    name_and_urls, with_ids,
 };
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
 use super::{join, lone};
 use crate::discovery::{self, FoundMember};
+use crate::fleet::Token;
 use crate::member::{ids, notes};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
@@ -21,7 +24,7 @@ use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::server::fleet::agent::Agent;
 use crate::server::tls::TlsPorts;
-use crate::storage::{DataDir, Owner};
+use crate::storage::{DataDir, Identity, Owner, PrivateKey};
 use crate::text::setting::Audience;
 use crate::transfer::backup::BackupError;
 use crate::transfer::open_saved;
@@ -45,7 +48,7 @@ pub struct Restored {
     pub nodes: usize,
 }
 
-/// Why a backup was not restored. The data directory is unchanged.
+/// Why a backup was not restored. The data directory has no member.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup cannot be read.
@@ -176,29 +179,40 @@ fn restore_from(
     if options.numbers == Numbers::Lowered {
         saved = saved.with_lowered_numbers(history_limits(config)).map_err(StartError::Backup)?;
     }
-    let cluster_id = founding_member(config, members.clone(), checksum, options.numbers).identity.cluster_id;
-    let size = if config.discovery_service().is_some() {
-        Some(block_on(take_token(config, cluster_id))?.ok_or(RestoreError::TokenTaken)?)
-    } else {
-        None
-    };
+    // A directory without files cannot own the token, and a refusal should leave none behind.
+    if let Some(service) = config.discovery_service().filter(|_| !path.join("member").exists())
+        && block_on(async { Ok(discovery::await_token(&service, ids::cluster_id).await?) })? != Token::Open
+    {
+        return Err(RestoreError::TokenTaken);
+    }
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
+    let founder = founding_member(config, members, checksum, options.numbers, key_for_token(config, &dir)?);
+    let size = if config.discovery_service().is_some() {
+        Some(block_on(take_token(config, &founder.identity))?.ok_or(RestoreError::TokenTaken)?)
+    } else {
+        None
+    };
     notes::save_restored(&dir).map_err(StartError::from)?;
     note_token(config, &dir, size)?;
-    let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
+    let member = found_cluster(config, &dir, founder, saved, options)?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
     Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
 }
 
 /// Takes the discovery token of the settings, and returns its size. Returns `None` if it belongs to another cluster.
-async fn take_token(config: &Config, cluster_id: u64) -> Result<Option<usize>, StartError> {
+async fn take_token(config: &Config, own: &Identity) -> Result<Option<usize>, StartError> {
     let Some(service) = config.discovery_service() else { return Ok(None) };
-    Ok(Box::pin(discovery::claim_token(&service, ids::cluster_id, cluster_id, &config.own_peer_urls()))
-        .await?)
+    let claimant = (own.cluster_id, own.incarnation);
+    Ok(Box::pin(discovery::claim_token(&service, ids::cluster_id, claimant, &own.peer_urls)).await?)
+}
+
+/// Returns the stored key of a restore with a token. An interrupted restore finds it again, and so its own claim.
+fn key_for_token(config: &Config, dir: &DataDir) -> Result<Option<PrivateKey>, StartError> {
+    Ok(config.discovery_service().map(|_| first_key(config, dir)).transpose()?)
 }
 
 /// Records that the restore has taken a token of this size, if it has.
@@ -288,10 +302,11 @@ pub(crate) async fn restore_unless_running(
     // A member that joins needs no file, and the file may have been deleted since the restore.
     let opened = open_saved(file, true);
     let checksum = opened.as_ref().map_or(0, |(_, checksum)| *checksum);
-    let own = founding_member(config, members.clone(), checksum, Numbers::Above(0)).identity;
+    let founder = founding_member(config, members, checksum, Numbers::Above(0), key_for_token(config, dir)?);
+    let own = &founder.identity;
     if let Some(agent) = agent {
         // An earlier start may have ended after it had taken the token.
-        let has_token = notes::is_restored(dir)? && take_token(config, own.cluster_id).await?.is_some();
+        let has_token = notes::is_restored(dir)? && take_token(config, own).await?.is_some();
         if !has_token && let Some(member) = join_if_running(config, dir, agent, phase, own.member_id).await? {
             tracing::info!("the cluster runs, so this member does not restore {}", file.display());
             return Ok(member);
@@ -306,11 +321,11 @@ pub(crate) async fn restore_unless_running(
         )));
     }
 
-    let (records, checksum) = opened.map_err(|error| StartError::Backup(error.to_string()))?;
+    let (records, _) = opened.map_err(|error| StartError::Backup(error.to_string()))?;
     let (saved, nodes) =
         load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     notes::save_restored(dir)?;
-    let size = take_token(config, own.cluster_id).await?;
+    let size = take_token(config, own).await?;
     if let Some(agent) = agent.filter(|_| size.is_none() && config.discovery_service().is_some()) {
         // Another machine was faster.
         drop(saved);
@@ -321,7 +336,7 @@ pub(crate) async fn restore_unless_running(
     note_token(config, dir, size)?;
     tracing::warn!("{}", renumbering_warning(config));
     tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-    found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default())
+    found_cluster(config, dir, founder, saved, RestoreOptions::default())
 }
 
 /// Restores a backup for `-force-new-cluster`. As in etcd, this ignores the other members in the settings.
@@ -336,7 +351,8 @@ pub(crate) fn restore_alone(
         load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     tracing::warn!("{}", renumbering_warning(config));
     let alone = vec![(config.name.clone(), config.own_peer_urls())];
-    let member = found_cluster(config, dir, alone, (saved, checksum), RestoreOptions::default())?;
+    let founder = founding_member(config, alone, checksum, Numbers::Above(0), None);
+    let member = found_cluster(config, dir, founder, saved, RestoreOptions::default())?;
     tracing::warn!(
         "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
          cluster. Remove the flag, and add other members with `quorate ctl member add`",
@@ -361,25 +377,30 @@ fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
     )
 }
 
+/// With a `key`, the IDs are those of this data directory alone.
 fn founding_member(
     config: &Config,
     members: Vec<FoundMember>,
     checksum: u64,
     numbers: Numbers,
+    key: Option<PrivateKey>,
 ) -> FoundingMember {
-    let token = restored_token(config, checksum, numbers);
-    FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token)
+    let token = restored_token(config, checksum ^ key.as_ref().map_or(0, fingerprint), numbers);
+    let mut founder = FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
+    if let Some(key) = key {
+        founder.identity = Identity { incarnation: fingerprint(&key), key, ..founder.identity };
+    }
+    founder
 }
 
 /// Writes the data directory of a founding member, with the keys and users of a backup.
 fn found_cluster(
     config: &Config,
     dir: &DataDir,
-    members: Vec<FoundMember>,
-    (saved, checksum): (State, u64),
+    FoundingMember { identity, members }: FoundingMember,
+    saved: State,
     options: RestoreOptions,
 ) -> Result<RecoveredMember, StartError> {
-    let FoundingMember { identity, members } = founding_member(config, members, checksum, options.numbers);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let mut progress = Progress::new("writing the data directory");
     let mut state = with_data(founding, saved);
@@ -400,7 +421,10 @@ fn found_cluster(
     } else {
         state.renumbering = renumbering;
     }
-    initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
+    let member =
+        initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))?;
+    notes::forget_first_key(dir)?;
+    Ok(member)
 }
 
 /// Adds the keys, users and settings of a backup to the state of a new cluster.

@@ -6,7 +6,7 @@ import threading
 import urllib.error
 import urllib.request
 
-from support.addresses import WAITING, expect_one_cluster, set_flag
+from support.addresses import WAITING, expect_one_cluster, right_address, set_flag
 from support.checking import BRIDGE, check, expect, expect_equal
 from support.cluster import can_write
 from support.fleet import NEVER, Fleet, SecretFleet, healing, new_token, wait_for, wait_for_log, wipe
@@ -179,6 +179,60 @@ def restore_on_each_machine(ctx):
     expect_one_cluster(fleet, [machines[0].start(), *machines[1:]])
     fleet.expect_keys(["/saved"], machines)
     expect_equal(fleet.settings(), settings, "the settings of self-healing")
+
+
+def save_and_lose(ctx):
+    """Returns a fleet without data, its machines, a new token, and a function that restores the backup on one of them."""
+    fleet, backup = SecretFleet(ctx), ctx.dir / "keys.gz"
+    machines = fleet.found(3)
+    fleet.write("/saved")
+    quorate(ctx, "backup", "--out", backup, *endpoints([fleet.leader()]))
+    token = new_token(ctx, f"http://{fleet.service.address}", 3)
+    for machine in machines:
+        set_flag(wipe(machine), "-discovery", token)
+
+    def restore(machine, *flags):
+        command = [*machine.prefix, ctx.programs["quorate"], "restore", backup, "-name", machine.name, "-data-dir", machine.data]
+        return ctx.run(*command, *flags).returncode
+
+    return fleet, machines, token, restore
+
+
+@check("restore-on-each-machine-before-the-token", timeout=300, needs=[BRIDGE])
+def restore_before_the_token(ctx):
+    """Two of the restores have the same flags, and so the same IDs."""
+    fleet, machines, _, restore = save_and_lose(ctx)
+    first, *others = machines
+    for machine, address in zip(machines, (first, first, others[1]), strict=True):
+        expect_equal(restore(machine, "-peer-addr", right_address(address)), 0, "the exit code of a restore")
+    wait_for_log([first.start()], "has taken the unused discovery token")
+    for machine in others:
+        expect_stop(machine.start(), "belongs to another cluster")
+
+    # The token stays its own, also after a start without it.
+    fleet.wait_for_token([first])
+    first.stop(PATIENCE)
+    ctx.wait_healthy([run_without_settings(first).start()], PATIENCE)
+    expect_one_cluster(fleet, [first, *(wipe(machine).start() for machine in others)])
+    fleet.expect_keys(["/saved"], machines)
+
+
+@check("restore-line-pasted-on-each-machine", timeout=300, needs=[BRIDGE])
+def pasted_restore(ctx):
+    fleet, machines, token, restore = save_and_lose(ctx)
+    first, second, third = machines
+    line = ("-peer-addr", right_address(first), "-discovery", token)
+    # A file in place of the checkpoints interrupts the restore after its claim.
+    (first.data / "member").mkdir(parents=True)
+    (first.data / "member/state").touch()
+    expect_equal(restore(first, *line), 1, "the exit code of the interrupted restore")
+    fleet.wait_for_token([first])
+    (first.data / "member/state").unlink()
+
+    (third.data / "member").mkdir(parents=True)
+    expect_equal([restore(machine, *line) for machine in (second, third, first)], [1, 1, 0], "the exit codes of the restores")
+    expect_one_cluster(fleet, [machine.start() for machine in machines])
+    fleet.expect_keys(["/saved"], machines)
 
 
 class PublicService(http.server.BaseHTTPRequestHandler):

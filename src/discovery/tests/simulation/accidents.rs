@@ -3,9 +3,8 @@
 use super::member::Data;
 use super::service::Write;
 use super::{Host, Rules, World, url_of};
-use crate::discovery::lone_step;
 use crate::discovery::registry::{CLUSTER_NAME, registration_value};
-use crate::fleet::{AddressChoice, Check, KeyOwner, LoneStep, Path, Token, urls_of_original};
+use crate::fleet::{AddressChoice, Check, KeyOwner, LoneStep, Path, Token, key_url, urls_of_original};
 use crate::replica::MemberInfo;
 use rand::RngExt as _;
 use std::time::Duration;
@@ -111,7 +110,7 @@ impl World {
         if self.rules != Rules::Present {
             return true;
         }
-        if self.hosts[at].background.lone.is_some() && !self.check_lone(at, false) {
+        if self.hosts[at].background.lone.is_some() && !self.check_lone(at) {
             return false;
         }
         let host = &mut self.hosts[at];
@@ -182,18 +181,18 @@ impl World {
     }
 
     /// Does what `server::start::lone` and a restore do. The operator empties a machine that refuses to start.
-    fn check_lone(&mut self, at: usize, has_claimed: bool) -> bool {
+    fn check_lone(&mut self, at: usize) -> bool {
         if !self.service.is_up() {
             return false;
         }
         let (host, token) = (&mut self.hosts[at], self.service.owner().map_or(Token::Open, Token::Owned));
-        let (data, urls) = (host.data.as_ref().unwrap(), host.peer_urls());
-        match lone_step(&token, data.state.cluster_id, &urls, host.background.lone == Some(true), has_claimed)
-        {
+        let (data, urls) =
+            (host.data.as_ref().unwrap(), [host.peer_urls(), vec![key_url(host.key)]].concat());
+        match token.step_for_lone(data.state.cluster_id, host.key, host.background.lone == Some(true)) {
             LoneStep::Claim => {
                 self.service
                     .apply(&Write::Register(data.state.cluster_id, registration_value(CLUSTER_NAME, &urls)));
-                return self.check_lone(at, true);
+                return self.check_lone(at);
             }
             LoneStep::Continue => {
                 self.seen.insert("a lone member takes the token");
