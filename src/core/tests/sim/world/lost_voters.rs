@@ -5,7 +5,7 @@ use super::errors::WRITE_EVERY_MS;
 use super::{TICK_MS, World};
 use crate::excuses::Excuse;
 use crate::member::Member;
-use quorate_core::replica::Presence;
+use quorate_core::replica::{Presence, Replica};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long the machines come and go.
 const LIFE_MS: u64 = 16_000;
 
+/// A new member fetches the proof of the recovery within this time, if a member that has it runs.
+const FETCH_MS: u64 = 5 * TICK_MS;
+
 /// For each lost voter that runs, the members of the recovered cluster that it could reach ever since its start.
 type Witnesses = BTreeMap<usize, BTreeSet<(u64, u64)>>;
+
+fn has_proof(member: &Member) -> bool {
+    let recoveries = member.replica.as_ref().map(Replica::recoveries);
+    recoveries.is_some_and(|it| !(it.own.is_empty() && it.proofs.is_empty()))
+}
 
 impl World {
     pub(super) fn recover_by_the_book(&mut self) {
@@ -29,13 +37,18 @@ impl World {
             self.members[*at].down_until = self.now + delay + self.rng.random_range(0..300);
         }
         let (calm_from, mut change_at) = (self.now + LIFE_MS, self.now + self.rng.random_range(1_000..6_000));
-        let mut witnesses = Witnesses::new();
+        let (mut witnesses, mut beside_proof_ms) = (Witnesses::new(), BTreeMap::<u64, u64>::new());
         while self.now < calm_from + self.stranded_ms() {
             if (change_at..calm_from).contains(&self.now) {
                 change_at = self.now + self.rng.random_range(2_000..8_000);
                 self.restart_or_replace(survivor);
             }
-            self.note_witnesses(&off, survivor, &mut witnesses);
+            if self.recovered_members().any(has_proof) {
+                for member in self.recovered_members() {
+                    *beside_proof_ms.entry(member.id).or_default() += TICK_MS;
+                }
+            }
+            self.note_witnesses(&off, survivor, &beside_proof_ms, &mut witnesses);
             self.live_and_write(TICK_MS, TICK_MS);
             if let Some(leader) = off.iter().find(|at| self.members[**at].leads()) {
                 return self.check_old_leader(*leader, &witnesses);
@@ -77,7 +90,15 @@ impl World {
         }
     }
 
-    fn note_witnesses(&mut self, off: &[usize], survivor: usize, witnesses: &mut Witnesses) {
+    fn note_witnesses(
+        &mut self,
+        off: &[usize],
+        survivor: usize,
+        beside_proof_ms: &BTreeMap<u64, u64>,
+        witnesses: &mut Witnesses,
+    ) {
+        let must_have_proof =
+            |member: &&Member| has_proof(member) || beside_proof_ms.get(&member.id) >= Some(&FETCH_MS);
         for at in off {
             let Some(replica) = &self.members[*at].replica else { continue };
             let is_in_reach = |member: &&Member| {
@@ -86,8 +107,12 @@ impl World {
                     || self.options.has_peers
                     || self.is_in_list(member.id)
             };
-            let reached: BTreeSet<_> =
-                self.recovered_members().filter(is_in_reach).map(|member| (member.id, member.run)).collect();
+            let reached: BTreeSet<_> = self
+                .recovered_members()
+                .filter(must_have_proof)
+                .filter(is_in_reach)
+                .map(|member| (member.id, member.run))
+                .collect();
             if !witnesses.contains_key(at) && !reached.is_empty() && self.members[survivor].replica.is_none()
             {
                 self.coverage.note("lost voters that start while the survivor is away");
