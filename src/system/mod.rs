@@ -48,11 +48,25 @@ mod calls {
     }
 
     /// Fails for a descriptor that this process has opened for itself. An inherited one never closes on `exec`.
+    #[cfg(feature = "server")]
     pub(crate) fn copy_inherited_descriptor(number: i32) -> io::Result<File> {
         if uapi::fcntl_getfd(number)? & uapi::c::FD_CLOEXEC != 0 {
             return Err(rustix::io::Errno::BADF.into());
         }
         Ok(std::os::fd::OwnedFd::from(uapi::fcntl_dupfd_cloexec(number, 0)?).into())
+    }
+
+    /// The library for other descriptors would add to the build of each program that embeds a member.
+    #[cfg(not(feature = "server"))]
+    pub(crate) fn copy_inherited_descriptor(number: i32) -> io::Result<File> {
+        let copy = match number {
+            1 => io::stdout().as_fd().try_clone_to_owned(),
+            2 => io::stderr().as_fd().try_clone_to_owned(),
+            _ => {
+                Err(io::Error::new(io::ErrorKind::Unsupported, "this descriptor needs the feature `server`"))
+            }
+        };
+        copy.map(File::from)
     }
 
     /// Creates a file without a name that needs no writable disk.
