@@ -484,7 +484,7 @@ fn save_cluster_times(data_dir: &DataDir, times: &Receiver<(u64, u64)>) {
             // The alarm reports a lost directory.
             Ok(()) | Err(StorageError::Gone { .. } | StorageError::Covered { .. }) => {}
             Err(error) => {
-                tracing::warn!(%error, "could not save the cluster time; after a restart, keys may expire later")
+                tracing::warn!(%error, "could not save the cluster time; after a restart, keys may expire later");
             }
         }
     }

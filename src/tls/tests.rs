@@ -324,8 +324,10 @@ async fn a_port_that_keeps_its_old_files_adds_revocations_and_lifts_none() {
         ca.issue("a", 10, &["127.0.0.1"]);
     };
     accepted_after(&repair).await;
-    eventually("the use of the valid files", async || connect(&callers[1], "127.0.0.1", &port).await.is_ok())
-        .await;
+    Box::pin(eventually("the use of the valid files", async || {
+        connect(&callers[1], "127.0.0.1", &port).await.is_ok()
+    }))
+    .await;
     assert!(connect(&callers[0], "127.0.0.1", &port).await.is_err());
     following.abort();
 }

@@ -77,7 +77,7 @@ impl Handle {
         let barrier = running.requests.join_barrier()?;
         tokio::select! {
             biased;
-            _ = running.alarms.serves_own_state.wait() => Ok(()),
+            () = running.alarms.serves_own_state.wait() => Ok(()),
             // This read also limits the time of the wait.
             confirmed = running.alarms.stall.limit(barrier.wait()) => confirmed?.clone(),
         }

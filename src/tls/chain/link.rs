@@ -105,10 +105,12 @@ impl<'a> Link<'a> {
 
     pub(super) fn has_supported_signature(&self) -> bool {
         match self.x509.signature_algorithm().object().nid() {
-            Nid::SHA256WITHRSAENCRYPTION | Nid::SHA384WITHRSAENCRYPTION | Nid::SHA512WITHRSAENCRYPTION => {
-                true
-            }
-            Nid::ECDSA_WITH_SHA256 | Nid::ECDSA_WITH_SHA384 | Nid::ECDSA_WITH_SHA512 => true,
+            Nid::SHA256WITHRSAENCRYPTION
+            | Nid::SHA384WITHRSAENCRYPTION
+            | Nid::SHA512WITHRSAENCRYPTION
+            | Nid::ECDSA_WITH_SHA256
+            | Nid::ECDSA_WITH_SHA384
+            | Nid::ECDSA_WITH_SHA512 => true,
             Nid::RSASSAPSS => self.fields.signature_algorithm.parameters.as_ref().is_some_and(is_usual_pss),
             other => other.as_raw() == Id::ED25519.as_raw(),
         }
