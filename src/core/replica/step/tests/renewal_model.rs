@@ -25,7 +25,7 @@ fn value(random: &mut ChaCha8Rng) -> Bytes {
 /// Any write of the v2 API. Its value and its conditions often fit the key.
 fn command(random: &mut ChaCha8Rng, store: &Store) -> Command {
     let key = Key::parse(PATHS.choose(random).unwrap().as_bytes());
-    let (old, modified) = store.node(&key).map(|node| (node.to_value(), node.modified())).unwrap_or_default();
+    let (old, modified) = store.node(&key).map_or_default(|node| (node.to_value(), node.modified()));
     let value = if random.random_bool(0.7) { old.clone() } else { value(random) };
     let ttl = random.random_bool(0.9).then(|| 1_000 * *[30, 60, 600, 86_400].choose(random).unwrap());
     let (dir, refresh) = (random.random_bool(0.2), ttl.is_some() && random.random_bool(0.3));
