@@ -6,7 +6,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tonic::Status;
 
 /// A body that the client may still be sending. `request_body` reads it.
@@ -14,7 +14,7 @@ use tonic::Status;
 pub(crate) enum Incoming {
     Http1(hyper::body::Incoming),
     Http2(BoxBody<Bytes, Status>, Arc<dyn StreamWindow>),
-    /// Of a request that another member has passed on.
+    /// Of a request that another member has passed on, or after the end of a body of HTTP/1.1.
     Empty,
 }
 
@@ -49,8 +49,16 @@ impl Body for Incoming {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
-        match self.get_mut() {
-            Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
+        let this = self.get_mut();
+        match this {
+            Self::Http1(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(context));
+                if frame.is_none() {
+                    // hyper's `is_end_stream` never reports the end of a chunked body.
+                    *this = Self::Empty;
+                }
+                Poll::Ready(frame).map_err(|_| Broken)
+            }
             Self::Http2(body, _) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
             Self::Empty => Poll::Ready(None),
         }

@@ -238,6 +238,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         let mut request = request.map(Incoming::Http1);
         state.set_is_handling(true);
         state.set_awaits_request_line(false);
+        state.take_needs_new_buffers(); // too late if the last response was still being sent
         // Boxed, because hyper keeps the memory of this future as long as the connection exists.
         Box::pin(async move {
             if dispatch::is_dropped(app, &request) {

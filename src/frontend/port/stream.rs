@@ -222,7 +222,8 @@ impl<S> TimedStream<S> {
             }
             return Poll::Pending;
         }
-        if phase == Phase::Idle && self.buffer_bytes > IDLE_BUFFER_BYTES {
+        // After a body that nobody has read, only this instance of hyper knows where the next request begins.
+        if phase == Phase::Idle && self.buffer_bytes > IDLE_BUFFER_BYTES && self.state.awaits_request_line() {
             self.state.set_needs_new_buffers();
         }
         let timer = self.read_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));

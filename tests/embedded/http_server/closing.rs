@@ -152,3 +152,19 @@ async fn a_connection_stays_open_after_large_requests_and_responses() {
         assert_eq!(read_until(&mut client, VERSION_END).await.matches(&value).count(), 2);
     }
 }
+
+#[tokio::test]
+async fn the_rest_of_a_refused_body_is_no_request_after_a_large_head() {
+    let server = Server::start(long_timeouts()).await;
+    let padding = "x".repeat(40_000);
+    for line in ["PUT /v2/keys/k", "POST /v3/kv/put", "GET /version", "POST /other"] {
+        let mut client = server.connect().await;
+        let head = format!("{line} HTTP/1.1\r\nHost: m\r\nA: {padding}\r\nContent-Length: 100000000\r\n\r\n");
+        client.write_all(head.as_bytes()).await.unwrap();
+        read_to_end(&mut client).await;
+        client.write_all(b"PUT /v2/keys/hidden?value=x HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
+        // Nothing can come back on a connection that the server has shut down, so another write gives it time.
+        assert!(status(&server.send("PUT", "/v2/keys/later", "value=x").await).starts_with("20"));
+        assert_eq!(status(&server.get("/v2/keys/hidden").await), "404", "{line}");
+    }
+}

@@ -77,3 +77,16 @@ async fn a_body_that_nobody_reads_is_never_taken_for_a_request() {
     }
     assert_eq!(status(&server.get("/v2/keys/hidden").await), "404");
 }
+
+#[tokio::test]
+async fn a_query_may_contain_json_after_a_chunked_body() {
+    let server = Server::start(long_timeouts()).await;
+    let mut client = server.connect().await;
+    let form = "Content-Type: application/x-www-form-urlencoded\r\nTransfer-Encoding: chunked";
+    let body = format!("{:x}\r\nvalue={VALUE}\r\n0\r\n\r\n", "value=".len() + VALUE.len());
+    let put = format!("PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\n{form}\r\n\r\n{body}");
+    for (request, expected) in [(put, "201"), (swap(VALUE, "2"), "200")] {
+        client.write_all(request.as_bytes()).await.unwrap();
+        assert_eq!(status(&read_until(&mut client, "}}\n").await), expected);
+    }
+}
