@@ -58,7 +58,8 @@ class Node:
         settings = {
             "scope": "db",
             "name": self.name,
-            api: {"hosts": [member.address for member in self.members]},
+            # With one member, Patroni must not look up the others. In a fleet, they all announce 127.0.0.1.
+            api: {"hosts": [member.address for member in self.members], "use_proxies": len(self.members) == 1},
             "restapi": {"listen": rest, "connect_address": rest},
             "watchdog": {"mode": "off"},
             "bootstrap": {"dcs": timing | {"postgresql": {"use_pg_rewind": True}}, "initdb": ["no-sync"]},
