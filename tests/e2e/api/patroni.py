@@ -228,7 +228,13 @@ def daemon_of_old_primary(ctx):
     members[0].stop(60)
     eventually(lambda: second.is_primary() and not first.is_primary(), 120, "pg2 is the only primary", interval=0.5)
     expect_equal(second.query("create table committed as select 7 as n; select n from committed"), 7, "the new table")
+    # The daemon stays behind for longer than Patroni waits between two attempts. Patroni 3.0.2 takes over if it gets the old key.
+    for member in members[1:]:
+        member.pause()
     members[0].start()
+    time.sleep(1.5)
+    for member in members[1:]:
+        member.resume()
     eventually(lambda: first.query("select n from committed") == 7, 120, "pg1 gets the new table", interval=0.5)
     expect("promoted self to leader" not in first.patroni.output(), "the old primary has taken over")
     expect(second.is_primary(), "pg2 is no longer the primary")
