@@ -20,11 +20,8 @@ README = ROOT / "README.md"
 REPORTS = {
     "usual-fleet": "heartbeats.md",
     "leases": "heartbeats.md",
-    "ttl-keys": "heartbeats.md",
     "failures": "failures.md",
-    "v2": "v2-api.md",
     "v3": "v3-api.md",
-    "embedded": "embedded.md",
     "region": "network.md",
 }
 
@@ -96,38 +93,33 @@ def compared(name: str, *first_cells: str) -> tuple[Figure, Figure]:
     return figure(etcd), figure(quorate)
 
 
-def cpu_times_per_renewal(name: str, services: str | None = None) -> tuple[Figure, Figure]:
-    """Those of etcd and Quorate with this number of services, or else in their largest fleets that have lost none."""
+def memory_per_service(services: str) -> tuple[Figure, Figure]:
+    """That of etcd and Quorate with this number of leases."""
+    etcd, quorate = (figure(find_rows("leases", server, services)[0][-1]) for server in ("etcd", "Quorate"))
+    return etcd, quorate
 
-    def of(server: str) -> Figure:
-        times = {size: cpu_time for size, lost, _, cpu_time, *_ in find_rows(name, server) if not number(lost)}
-        return figure(times[services or max(times, key=number)])
 
-    return of("etcd"), of("Quorate")
+def latencies(work: str) -> tuple[Figure, Figure]:
+    """The 99th percentiles of etcd and Quorate, from a cell such as `12.4 ms / 4.42 ms`."""
+    _, _, cell, _ = find_rows("v3", work)[0]
+    etcd, quorate = (Figure(text, number(text)) for text in cell.split(" / "))
+    return etcd, quorate
 
 
 def read_reports() -> dict[str, list[Row]]:
     """The rows below each heading, in the order of the README."""
-
-    def outage(signal: str) -> tuple[Figure, Figure]:
-        return compared("failures", f"{signal} of the leader: time without a write")
-
-    lookups, keep_alives = compared("v2", "GET linearizable, 64 connections"), compared("region", "keep-alives per second at the leader")
-    heartbeat = "CPU time per heartbeat"
+    heartbeat, puts = "CPU time per heartbeat", "Put, 64 clients"
+    outage = compared("failures", "kill -9 of the leader: time without a write")
+    keep_alives = compared("region", "keep-alives per second at the leader")
     return {
         "Shorter is better": [
-            Row("usual-fleet", heartbeat, "1,000 services with set --ttl 60", *compared("usual-fleet", heartbeat)),
-            Row("usual-fleet", heartbeat, "1,000 services with a login", *compared("usual-fleet", f"{heartbeat} with a login")),
-            Row("ttl-keys", heartbeat, "100,000 services with set --ttl 60", *cpu_times_per_renewal("ttl-keys", "100,000")),
-            Row("leases", "CPU time per renewal", "the largest fleet with leases of 10 s", *cpu_times_per_renewal("leases")),
-            Row("failures", "write outage", "the leader is killed", *outage("kill -9")),
+            Row("failures", "write outage", "the leader is killed", *outage),
+            Row("v3", "write latency, 99th percentile", "v3, 64 clients", *latencies(puts)),
+            Row("usual-fleet", heartbeat, "1,000 services with v2 keys", *compared("usual-fleet", heartbeat)),
+            Row("leases", "memory per service", "20,000 services with leases", *memory_per_service("20,000")),
         ],
         "Longer is better": [
-            Row("v2", "lookups per second", "v2, 64 clients", *lookups),
-            Row("embedded", "writes per second", "embedded, 63 tasks", *compared("embedded", "put", "63")),
-            Row("embedded", "reads per second", "embedded, 63 tasks", *compared("embedded", "linearizable read", "63")),
-            Row("v3", "writes per second", "v3, 64 clients", *compared("v3", "Put, 64 clients")),
-            Row("v3", "reads per second", "v3, 64 clients", *compared("v3", "linearizable Range of one key, 64 clients")),
+            Row("v3", "writes per second", "v3, 64 clients", *compared("v3", puts)),
             Row("region", "keep-alives per second", "2 ms apart, fsync of 5 ms, 64 callers", *keep_alives),
         ],
     }

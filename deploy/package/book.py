@@ -17,14 +17,13 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 DEPLOY, ROOT = HERE.parent, HERE.parents[1]
 CONTENTS = DEPLOY / "README.md"
-# The pages of the manual outside of `deploy`, with their names in the package. The measurements get a prefix.
+# The pages of the manual outside of `deploy`, with their names in the package.
 OTHER_PAGES = {
     # Some file systems cannot tell `SECURITY.md` from `security.md`.
     ROOT / "SECURITY.md": "threat-model.md",
     ROOT / "src/frontend/v2/README.md": "api-v2.md",
     ROOT / "src/frontend/v3/README.md": "api-v3.md",
     ROOT / "src/frontend/admin/README.md": "api-admin.md",
-    ROOT / "benches/README.md": "benchmarks.md",
     ROOT / "benches/results/README.md": "results.md",
 }
 # A link to another file of the repository. An address with a colon leads to the web.
@@ -55,11 +54,7 @@ def table_of_contents() -> str:
 def page_names() -> Names:
     """All pages of the manual, with their names in the package, which has them in one directory."""
     listed = (target(CONTENTS, link) for link in LINK.finditer(table_of_contents()))
-    names = {CONTENTS: CONTENTS.name}
-    for page in listed:
-        prefix = "" if page.parent == DEPLOY else f"{page.parent.name}-"
-        names[page] = OTHER_PAGES.get(page, prefix + page.name)
-    return names
+    return {page: OTHER_PAGES.get(page, page.name) for page in (CONTENTS, *listed)}
 
 
 def with_packaged_links(page: pathlib.Path, names: Names) -> str:

@@ -28,6 +28,9 @@ def reboots(site):
     site.start_discovery()
     hosts = [site.cloud_host(number).power_on() for number in (1, 2, 3, 4, 5)]
     site.wait_healthy(hosts)
+    for host in hosts:
+        host.reboot(*blocks("Reboot a machine"))
+        host.wait_until("quorate status")
     for number, stop in enumerate((Host.shut_down, Host.power_cut)):
         hosts[0].run(f"quorate ctl put /keys/{number} {number}")
         for host in hosts:

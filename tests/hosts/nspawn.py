@@ -14,6 +14,8 @@ DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 # In seconds, for anything that must happen.
 PATIENCE = 120
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+# The exit code of systemd-nspawn after a reboot.
+REBOOTED = 133
 # The last parts of the addresses that hosts can have. The workstation has 10.0.0.100.
 NUMBERS = range(1, 10)
 # cloud-init only reads its seed from the disk, and runs the modules that deploy/systemd/cloud-config.yaml needs.
@@ -166,6 +168,13 @@ class Host(Shell):
         self.try_run("systemctl poweroff")
         self.process.wait(PATIENCE)
         self.power_cut()
+
+    def reboot(self, commands):
+        """Runs commands that end with a reboot. With `--keep-unit`, systemd-nspawn then exits instead of starting the host again."""
+        self.try_run(commands)
+        expect(self.process.wait(PATIENCE) == REBOOTED, f"{self.name} has stopped without a reboot")
+        self.power_cut()
+        return self.boot()
 
     def power_cut(self):
         """Unplugs the host first, so that the others get no sign of its end."""

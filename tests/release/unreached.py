@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Reads the JSON of `llvm-cov export`, and prints what the simulation has reached in the core.
 
-It fails if a function in a file that deploy/safety.md links to has an unreached branch, unless the page PAGE lists that function.
+It fails if a function in a file that the replica's README links to has an unreached branch, unless the page PAGE lists that function.
 """
 
 import collections
@@ -36,7 +36,9 @@ def function_at(source, line):
 
 
 def guarding_files():
-    return set(re.findall(r"\]\(\.\./src/core/((?:replica|fleet|store)/\S+\.rs)\)", (ROOT / "deploy/safety.md").read_text()))
+    links = re.findall(r"\]\((\S+\.rs)\)", (CORE / "replica/README.md").read_text())
+    paths = ((CORE / "replica" / link).resolve() for link in links)
+    return {str(path.relative_to(CORE)) for path in paths if any(path.is_relative_to(CORE / part) for part in PARTS)}
 
 
 def listed_functions(page):

@@ -16,7 +16,7 @@
 //!
 //! Each folder is a part with a type whose fields are private. Its methods get the other parts that they
 //! need as arguments, and only `step` sees all of them. `src/README.md` lists the parts, and
-//! `deploy/safety.md` the departures from Raft.
+//! `README.md` in this folder the departures from Raft.
 //!
 //! Invariants, and where they are asserted:
 //! - An entry is applied in order, and after a quorum has it on disk. So `base <= applied <= committed`,

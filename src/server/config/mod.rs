@@ -6,7 +6,7 @@
 //! and its value.
 //!
 //! If etcd starts with a setting, a member starts with it too, and at most warns.
-//! `deploy/configure.md` lists the exceptions.
+//! `../README.md` lists the exceptions.
 //!
 //! A member that has data never fails because of the settings of the initial cluster. So
 //! [`Config::validate`] does not check them, but `Config::bootstrap` does.

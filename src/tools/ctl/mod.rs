@@ -1,7 +1,7 @@
 //! The command-line client for the v3 API: `quorate ctl`.
 //!
 //! Commands, flags, output and exit codes are those of etcd 3.7's `etcdctl`. The checks `ctl-*` in
-//! `tests/e2e` run both tools side by side. `deploy/ctl.md` lists the deliberate differences.
+//! `tests/e2e` run both tools side by side. `../README.md` lists the deliberate differences.
 //!
 //! `dispatch` finds one of the `commands`, and `line` parses its flags. The command calls `methods` of
 //! the `cluster`, and passes the responses to the `printer`.

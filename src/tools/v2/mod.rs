@@ -1,7 +1,7 @@
 //! The command-line client for the v2 API: `quorate v2`.
 //!
 //! Output, exit codes and errors are those of etcd 3.4's `etcdctl` with `ETCDCTL_API=2`. The test
-//! `etcdctl_compare` runs both tools side by side. `deploy/etcdctl.md` lists the deliberate differences
+//! `etcdctl_compare` runs both tools side by side. `../README.md` lists the deliberate differences
 //! and the exit codes.
 //!
 //! `dispatch` parses a command line and runs one of the `commands`.
@@ -13,8 +13,6 @@ mod dispatch;
 mod help;
 pub(super) mod manual;
 mod output;
-#[cfg(test)]
-mod reference_tests;
 
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::{log, terminal};

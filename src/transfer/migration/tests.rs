@@ -194,7 +194,7 @@ async fn a_slow_link_hides_no_event() {
     expect_all_events(Fault::SlowLink).await;
 }
 
-/// The copier takes half a second of silence after the head for "no event"; see `deploy/migrate.md`.
+/// The copier takes half a second of silence after the head for "no event"; see `../README.md`.
 #[tokio::test]
 #[ignore = "needs an idle machine: tests/run timed"]
 async fn timed_a_late_event_is_not_skipped() {

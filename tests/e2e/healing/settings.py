@@ -1,13 +1,14 @@
 """Where self-healing is on, how an operator sees and changes its settings, and the procedures of deploy/healing.md."""
 
 import json
+import re
 import time
 
 from support.checking import check, expect, expect_equal
 from support.cluster import request
 from support.edition import launchers
-from support.fleet import VOTE_DELAY, Fleet, names, new_token, plain_service, wait_for, wait_for_reserve, wipe
-from support.manual import blocks
+from support.fleet import VOTE_DELAY, Fleet, names, new_token, plain_service, secret_file, wait_for, wait_for_reserve, wipe
+from support.manual import MANUAL, blocks, is_shown, steps
 from support.operating import PATIENCE, endpoints, quorate, shell_settings
 
 
@@ -21,6 +22,40 @@ def expect_as_documented(ctx, member, block):
         return done.returncode == 0 and done.stdout.splitlines()[-len(shown) :] == shown
 
     wait_for(prints_them, f"`{command}` prints {shown}")
+
+
+@check("documented-five-voters", timeout=300)
+def five_voters(ctx):
+    fleet = Fleet(ctx)
+    machines = fleet.start(3) + fleet.start(2)
+    for command, shown in steps(*blocks("Grow to five voters")):
+        done = ctx.run("sh", "-c", command, env=shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": machines[0].url}, timeout=PATIENCE)
+        expect(done.returncode == 0 and is_shown(done.stdout, shown), f"{command} prints {done.stdout!r} {done.stderr!r}")
+    expect_equal(names(fleet.voters()), names(machines), "the voters")
+
+
+@check("documented-end-of-the-discovery-service", timeout=300)
+def without_the_service(ctx):
+    """The machines change from the token to a list. Then a new machine joins, and gets the vote of a dead one."""
+    fleet = Fleet(ctx, flags=("-cluster-secret-file", secret_file(ctx)))
+    machines = fleet.start(3)
+    fleet.write("/key")
+    fleet.service.kill()
+    members = ",".join(f"{entry['name']}={entry['peerURLs'][0]}" for entry in fleet.listed())
+    flags = re.search(r"replace `-discovery` with `(.*?)`", MANUAL)[1].replace("LIST", members).split()
+
+    def use_the_list(machine):
+        at = machine.argv.index("-discovery")
+        machine.argv[at : at + 2] = flags
+        ctx.wait_healthy([machine.start()], PATIENCE)
+
+    for machine in machines:
+        machine.stop(PATIENCE)
+        use_the_list(machine)
+    use_the_list(fleet.create())
+    machines[0].kill()
+    fleet.wait_for_voters()
+    fleet.expect_keys(["/key"])
 
 
 @check("healing-settings", timeout=300)

@@ -6,7 +6,7 @@ import re
 
 from support.checking import MOUNTS, check, eventually, expect, expect_equal
 from support.machines import Machine, Network
-from support.manual import ADD_THROUGH_V2, ADDRESSES_FOR_V2, MANUAL, blocks
+from support.manual import ADD_THROUGH_V2, ADDRESSES_FOR_V2, MANUAL, blocks, restore_command
 from support.packages import build_packages, unpack_image
 
 # Blocks of the manual that no check runs, by their beginning.
@@ -17,18 +17,14 @@ NOT_RUN = {
     "etcd:\n": "tests/node/run gives kubeadm this configuration.",
     "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes": "tests/node/run saves a snapshot like this.",
     "cargo install": ".ci/run runs this command.",
-    "tests/model/run": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
-    "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
     "quorate ctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
     "quorate v2 announce": "The check `announce` runs this command.",
     "quorate ctl lock": "The checks `lock-*` run this command.",
     "quorate v2 elect": "The checks `elect-*` run this command.",
     "quorate ctl member promote": "The check `healing-operator` runs this command.",
     "etcdctl --user root role add guest": "The check `v3-erlang-with-a-password` adds this role.",
-    "Warning: /locks/backup has two owners": "The check `commands-of-both-apis-share-a-lock` expects this warning.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
-    "quorate ctl put": "The checks `ctl-*` compare these commands with those of etcdctl.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
     "cp -a /var/lib/etcd": "The suite `import` converts copies of data directories.",
 }
@@ -142,7 +138,7 @@ def restore_service(machine):
     """Creates a cluster with a single member from its own daily backup."""
     file = pathlib.Path(machine.run("ls /var/lib/quorate-backup/*.gz").splitlines()[-1])
     machine.run(f"cp {file} /var/lib/quorate.restore")
-    machine.run(re.sub(r",n2=\S+", "", blocks("Restore")[-1]), timeout=60)
+    machine.run(re.sub(r",n2=\S+", "", blocks("Restore")[0]), timeout=60)
     eventually(lambda: machine.try_run("curl --fail --silent http://10.0.0.1:4001/health").returncode == 0, 30, "the restored member is healthy")
     expect_equal(machine.run("quoratectl --endpoints http://10.0.0.1:4001 get /before"), "1\n", "a key from the backup")
 
@@ -160,10 +156,9 @@ def use(network, member):
     command, _, printed = example.partition("\n")
     expect_equal(member.run(command.removeprefix("$ ")), printed, f"the output of {command!r}")
     [backup, _, timer] = blocks("Back up")
-    [restore, _] = blocks("Restore")
     printed = network.run(backup)
     expect("/before" in printed.splitlines(), f"the backup does not contain the key: {printed!r}")
-    network.run(restore)
+    network.run(restore_command())
     member.run(timer)
     member.run("systemctl start quorate-backup; quorate check /var/lib/quorate-backup/*.gz")
 
@@ -194,14 +189,14 @@ def serve_names(network, machine):
 @check("documented-completely")
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
-    names = ("../hosts/locks.py", "../hosts/recipes.py", "backup/changes.py", "backup/copied_directories.py", "backup/undo.py")
+    names = ("../hosts/lifecycle.py", "../hosts/locks.py", "../hosts/recipes.py", "backup/changes.py", "backup/copied_directories.py", "backup/undo.py")
     names += ("commands/lock_queues.py", "healing/settings.py", "manual/client_recipes.py", "manual/packages.py", "manual/runbooks.py")
     names += ("manual/service_recipes.py", "manual/tls_and_users.py", "manual/tutorial.py", "recovery/after_recovery.py")
     names += ("recovery/small_revisions.py", "security/cluster_secret.py", "security/shared_teams.py", "security/tenants.py")
     names += ("start/etcd_swap.py", "support/lookups.py")
     source = "".join((pathlib.Path(__file__).parents[1] / name).read_text() for name in names)
-    # `cargo test` compiles and runs the blocks of Rust.
-    manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
+    # `cargo test` compiles and runs the blocks of Rust, and the check `documented-clients` runs those of Python.
+    manual = re.sub(r"^```(?:rust|python)\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
     for section in re.split(r"^(?=#+ )", manual, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")
         if f'blocks("{heading}")' in source:

@@ -157,7 +157,7 @@ def lose_quorum(site, data):
 
 def restore(site, data, file):
     """Restores the machines n1, n2 and n4. n4 has lost its disk."""
-    [_, commands] = blocks("Restore")
+    [commands] = blocks("Restore")
     numbers = (1, 2, 4)
     site.ask(1, "quorate ctl put /after-the-backup 1")
     for number in numbers:
@@ -215,7 +215,7 @@ def recover_from_disaster(site, machines):
 
 @check("documented-fleet", timeout=400, needs=[MOUNTS])
 def fleet(ctx):
-    """Forms a fleet as install.md recommends, restores it, replaces all its machines, shrinks it, and switches it off."""
+    """Forms a fleet as the manual recommends, restores it, replaces all its machines, shrinks it, and switches it off."""
     site = Site(ctx)
     [service] = blocks("Start the discovery service")
     [settings, start] = blocks("Run a daemon on each machine")

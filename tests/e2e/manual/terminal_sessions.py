@@ -94,13 +94,9 @@ def limits(ctx):
 
 @check("documented-sizing")
 def sizing(ctx):
-    """The example, and the rule for keys with many directories."""
-    [member] = members = ctx.static_cluster(1)
-    terminal, client = Terminal(ctx, members), Client(member)
-    for step in session("The size of the keys"):
-        terminal.type(step)
-    client.delete("/fleet/")
-
+    """The rule for the size of the keys, also for those with many directories."""
+    [member] = ctx.static_cluster(1)
+    client = Client(member)
     keys = ["/skydns/arpa/ip6/" + "/".join(f"{number * 0x9E3779B97F4A7C15 % 2**64:016x}") for number in range(100)]
     directories = {key[:end] for key in keys for end in range(1, len(key)) if key[end] == "/"}
     keys.append("no/path")

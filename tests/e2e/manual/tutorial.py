@@ -1,13 +1,17 @@
-"""The tutorial, the examples for a bootstrap without a token and for the gateway, and the Compose file."""
+"""The tutorial, the page for clients, the examples for a bootstrap without a token and for the gateway, and the Compose file."""
 
 import json
 import os
 import pathlib
 import re
+import sys
 
-from support.checking import check, expect, expect_equal
-from support.fleet import secret_file
-from support.manual import blocks
+from support.checking import LIBRARIES, check, expect, expect_equal
+from support.fleet import secret_file, wait_for
+from support.manual import blocks, is_shown, listing, steps
+from support.operating import PATIENCE, Client, shell_settings
+from support.programs import start, write
+from support.v3_clients import SOURCES
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[3] / "deploy"
 
@@ -17,15 +21,15 @@ def expect_session(ctx, text, timeout):
 
     The commands run once and without a pause, so the page itself must wait.
     """
-    steps = re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
-    expect(len(steps) > 20, "the pages have their commands")
+    typed = steps(text)
+    expect(len(typed) > 20, "the pages have their commands")
     script, patterns = f"ip link set lo up\ncd {ctx.dir}\n", []
-    for at, (command, shown) in enumerate(steps):
+    for at, (command, shown) in enumerate(typed):
         patterns.append(rf"(?s)\A\s*{re.escape(shown.strip()).replace(re.escape('...'), '.+')}\s*\Z".replace("\\\n", r"\n"))
         script += f"{{ {command}\n}} > {at}.out\n"
     path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
     done = ctx.run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, env={"PATH": path}, timeout=timeout)
-    for at, (command, _) in enumerate(steps):
+    for at, (command, _) in enumerate(typed):
         printed = (ctx.dir / f"{at}.out").read_text()
         expect(re.match(patterns[at], printed), f"{command} prints {printed!r}: {done.stderr}")
 
@@ -34,6 +38,54 @@ def expect_session(ctx, text, timeout):
 def tutorial(ctx):
     indented = re.findall(r"^    (.+\n)", (DEPLOY / "start.md").read_text(), re.MULTILINE)
     expect_session(ctx, "".join(indented), timeout=280)
+
+
+@check("documented-keys")
+def keys(ctx):
+    """Types the commands of keys.md into one shell, and stops the watch when it has printed its event."""
+    [member] = ctx.static_cluster(size=1)
+    typed = steps("".join(re.findall(r"^    (.+\n)", (DEPLOY / "keys.md").read_text().partition("\n## Python\n")[0], re.MULTILINE)))
+    expect(len(typed) > 10, "the page has its commands")
+    script = f"cd {ctx.dir}\n"
+    for at, (command, shown) in enumerate(typed):
+        if " watch " in command:
+            script += f"{command} > {at}.out &\nuntil grep --quiet --no-messages {shown.split()[-1]} {at}.out; do sleep 0.1; done; kill $!\n"
+        else:
+            script += f"{{ {command}\n}} > {at}.out\n"
+    env = shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": member.url}
+    done = ctx.run("bash", "-ec", script.replace("http://127.0.0.1:4001", member.url), env=env, timeout=PATIENCE)
+    expect_equal(done.returncode, 0, f"the exit code of the commands: {done.stderr}")
+    for at, (command, shown) in enumerate(typed):
+        printed = (ctx.dir / f"{at}.out").read_text()
+        expect(is_shown(printed, shown), f"{command} prints {printed!r}")
+    expect_equal(Client(member).values("/"), {"/config/color": "red", "/config/size": "10"}, "the keys at the end")
+
+
+@check("documented-clients", timeout=300, needs=[LIBRARIES])
+def clients(ctx):
+    """The programs of keys.md register their services, and Patroni reads its cluster with the page's settings."""
+    [member] = ctx.static_cluster(size=1)
+    client = Client(member)
+
+    def save(name, heading, language):
+        return write(ctx, name, listing(heading, language).replace("4001", str(member.client_port)))
+
+    built = ctx.run("go", "build", "-C", SOURCES / "go", "-ldflags=-s", "-o", ctx.dir / "register", save("main.go", "Go", "go"), timeout=200)
+    expect_equal(built.returncode, 0, f"the exit code of go build: {built.stderr}")
+    start(ctx, "go", ctx.dir / "register")
+    python = start(ctx, "python", sys.executable, "-u", save("register.py", "Python", "python"))
+    wait_for(lambda: "['10.0.0.7:80', '10.0.0.8:80']" in python.output(), "Python finds both instances")
+
+    member.stop(PATIENCE)
+    wait_for(lambda: "retrying" in python.output(), "Python notices that the daemon is down")
+    ctx.wait_healthy([member.start()], PATIENCE)
+    lease = client.pairs("/services/web/1")["/services/web/1"]["lease"]
+    client.v3("lease/revoke", ID=lease)
+    wait_for(lambda: client.values("/services/web/1"), "Python registers again after its lease has ended")
+
+    client.put("/service/db/members/pg1", json.dumps({"conn_url": "postgres://10.0.0.1:5432/postgres", "state": "running"}))
+    listed = ctx.run(pathlib.Path(sys.executable).with_name("patronictl"), "-c", save("patroni.yml", "Patroni", "yaml"), "list", "db", timeout=PATIENCE)
+    expect("pg1" in listed.stdout, f"patronictl prints {listed.stdout!r} {listed.stderr!r}")
 
 
 @check("tutorial-without-a-token")

@@ -6,7 +6,7 @@ import shutil
 from support.advice import run
 from support.checking import check, expect, expect_equal
 from support.edition import launchers
-from support.manual import blocks, expect_printed
+from support.manual import blocks, expect_printed, restore_command
 from support.operating import PATIENCE, Client, quorate, shell_settings
 from support.takeover import etcd_cluster, start_etcd
 
@@ -81,7 +81,7 @@ def after_a_jump(ctx):
     client.put("/a", "kept")
     client.put("/changed", "before")
     expect_printed("Back up", shell(ctx, blocks("Back up")[0], member).stdout.replace("(m1)", "(n1)"))
-    done = shell(ctx, blocks("Restore")[0], member)
+    done = shell(ctx, restore_command(), member)
     expect_printed("Restore", done.stdout)
     expect("32 bits will fail" in done.stderr, f"the restore does not name the cost of its jump: {done.stderr}")
     before = numbers(member)

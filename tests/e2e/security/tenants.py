@@ -203,7 +203,7 @@ def at_the_quota(ctx):
 def documented(ctx):
     members = ctx.static_cluster(1)
     with_tenants(members[0])
-    [commands] = blocks("Share a cluster")
+    [commands] = blocks("Quotas and rate limits")
     env = shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": members[0].url, "ETCDCTL_USERNAME": ROOT}
     done = ctx.run("bash", "-ec", commands, env=env, timeout=PATIENCE)
     expect(done.returncode == 0 and "user team-a: 200 requests" in done.stdout, f"the commands print {done.stdout!r} {done.stderr!r}")

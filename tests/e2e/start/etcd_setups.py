@@ -21,7 +21,7 @@ from support.cluster import START_TIMEOUT, Member, free_port
 from support.pki import FORMS, NO_KEY_IDS, Pki
 from support.setups import CLIENT, REFUSED, SETUPS, Setup
 
-REFUSALS = pathlib.Path(__file__).resolve().parents[3] / "deploy/configure.md"
+REFUSALS = pathlib.Path(__file__).resolve().parents[3] / "src/server/README.md"
 AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 PORTS_LOCK = threading.Lock()
 
@@ -215,7 +215,7 @@ def setups(ctx):
     expect("ETCD_V3_DIR" in os.environ, "ETCD_V3_DIR must name the directory of etcd 3.7")
     chosen = [setup for setup in SETUPS if re.search(os.environ.get("SETUPS", ""), setup.name)]
     for setup in chosen:
-        expect(setup.refusal in REFUSALS.read_text(), f"{REFUSALS.name} does not explain {setup.name!r}")
+        expect(setup.refusal in REFUSALS.read_text(), f"{REFUSALS} does not explain {setup.name!r}")
     # Another user than root must reach the program and the files.
     root = pathlib.Path(tempfile.mkdtemp(prefix="e2e-"))
     ctx.cleanups.append(lambda: shutil.rmtree(root, ignore_errors=True))

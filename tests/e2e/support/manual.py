@@ -25,6 +25,19 @@ def blocks(heading):
     return [textwrap.dedent(block) for block in found]
 
 
+def listing(heading, language):
+    """The program or the configuration file in a section."""
+    found = re.search(rf"^#+ {heading}\n(?:(?!^#).)*?^```{language}\n(.*?)^```", MANUAL, re.MULTILINE | re.DOTALL)
+    expect(found, f"the section {heading!r} has no listing in {language}")
+    return found[1]
+
+
+def restore_command():
+    """The command of the section "Restore", for `keys.gz` and `n1` in the working directory instead of the package's paths."""
+    command = re.search(r"quorate restore (?:.*\\\n)*.*", blocks("Restore")[0])[0]
+    return command.replace("/var/lib/quorate.restore", "keys.gz").replace("/var/lib/quorate", "n1")
+
+
 def confirmed(command):
     """Returns a command for bash that runs this one on a terminal, and types yes."""
     return f"script --quiet --return --echo never --command {shlex.quote(command)} /dev/null <<< yes"

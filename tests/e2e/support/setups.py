@@ -35,7 +35,7 @@ class Setup:
     outcome: object = True
     # Words of Quorate's warning or error.
     message: str = ""
-    # If only etcd starts: words of the reason in deploy/configure.md.
+    # If only etcd starts: words of the reason in src/server/README.md.
     refusal: str = ""
 
 

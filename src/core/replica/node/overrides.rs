@@ -2,7 +2,7 @@
 //!
 //! Each method asserts the precondition that makes it safe. None raises a follower's `matched`,
 //! lowers the term, or replaces a vote. Check them against the source of `raft` before you change
-//! its version. `deploy/safety.md` lists their purposes and tests.
+//! its version. `../README.md` lists their purposes and tests.
 
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;

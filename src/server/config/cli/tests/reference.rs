@@ -8,7 +8,7 @@ const HEAD: &str = "\
 
 # Flags
 
-These are all server flags. Each is also an environment variable and a configuration file key: see [Configure](configure.md).
+Each flag is also an environment variable and a configuration file key: see [Configure](configure.md). `quorate --help-all` also names etcd's flags that have no effect.
 ";
 
 /// Escapes what has a meaning in a table of Markdown.
@@ -41,12 +41,6 @@ fn page() -> String {
     page += &section("Other etcd flags", &["meaning"], |flag| {
         let has_effect = matches!(flag.effect, Effect::Text(_) | Effect::Switch(_));
         (flag.group == Group::Hidden && has_effect).then(|| cell(flag.help))
-    });
-    page += &section("Flags that only cause a warning", &["why it has no effect"], |flag| {
-        if let Effect::Ignored(why) = flag.effect { Some(cell(why)) } else { None }
-    });
-    page += &section("Unsupported ways to find a cluster", &["remedy"], |flag| {
-        if let Effect::Rejected(remedy) = flag.effect { Some(cell(remedy)) } else { None }
     });
     page + &section("Old names", &["also works as"], |flag| {
         let aliases = table::ALIASES.iter().filter(|(_, current)| *current == flag.name);

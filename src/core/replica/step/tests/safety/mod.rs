@@ -1,4 +1,5 @@
-//! Scripted interleavings. Each test fails if one safety condition is removed; see `deploy/safety.md`.
+//! Scripted interleavings. Each test fails if one safety condition is removed; see the
+//! README of `replica`.
 
 mod disks;
 mod leases;
