@@ -9,6 +9,7 @@ use super::{
 #[cfg(feature = "v3")]
 use super::{ctl, dns, follow, services};
 use crate::server::config::suggestion;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -25,69 +26,124 @@ const fn tool<T: Tool>(usage: &'static str, summary: &'static str) -> Command {
     Command { usage, summary, describe: T::command, run: tool::run::<T> }
 }
 
-const COMMANDS: &[Command] = &[
-    tool::<status::Args>("status", "show a cluster's members and problems"),
-    tool::<health::Args>("health", "run a health check on one member"),
-    #[cfg(feature = "v3")]
+#[cfg(feature = "v3")]
+const fn of_ctl(usage: &'static str, summary: &'static str) -> Command {
     Command {
-        usage: "ctl COMMAND",
-        summary: "put, get, watch and more, with the v3 API",
+        usage,
+        summary,
         describe: ctl::command,
         run: |args| ctl::run(args, ctl::Defaults::at("127.0.0.1:4001")),
-    },
-    Command {
-        usage: "v2 COMMAND",
-        summary: "set, ls, announce and more, with the v2 API",
-        describe: v2::manual::describe,
-        run: |args| v2::run_only_v2(&args),
-    },
-    #[cfg(feature = "v3")]
-    tool::<services::Args>("services", "show which instances are up, down or flapping"),
-    #[cfg(feature = "v3")]
-    tool::<follow::Args>("follow PREFIX -- CMD", "run a command whenever the instances change"),
-    #[cfg(feature = "v3")]
-    tool::<dns::Args>("dns", "answer DNS queries for the services"),
-    Command {
-        usage: "config [FLAGS]",
-        summary: "show a member's configuration",
-        describe: member::config_command,
-        run: |args| member::run([vec!["config".into()], args].concat(), false, &head()),
-    },
-    Command {
-        usage: "demo",
-        summary: "run a three-member cluster on this machine",
-        describe: demo::command,
-        run: |args| with_text(args, demo::run),
-    },
-    tool::<backup::Args>("backup --out FILE", "save all keys of a running cluster"),
-    tool::<archive::Args>("archive DIR", "keep a continuous, point-in-time backup"),
-    tool::<changes::Args>("changes PREFIX", "list who has changed keys, and when"),
-    tool::<undo::Args>("undo PREFIX --to 10m", "restore keys after a mistake"),
-    tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
-    tool::<limit::Args>("limit", "set prefix quotas and per-user rate limits"),
-    tool::<recover::Args>("recover [DATA-DIR]", "recover from a permanent loss of quorum"),
-    tool::<reset_password::Args>("reset-password", "give root a new password"),
-    Command {
-        usage: "restore FILE [FLAGS]",
-        summary: "create a member of a new cluster from a backup",
-        describe: restore::command,
-        run: |args| with_text(args, restore::run),
-    },
-    tool::<check::Args>("check DATA-DIR | FILE", "check a data directory or a backup for damage"),
-    tool::<swap::Args>("swap check | back", "dry-run or roll back an in-place etcd swap"),
-    tool::<import::Args>("import", "migrate keys from etcd to a new cluster"),
-    Command {
-        usage: "utl",
-        summary: "inspect or restore a snapshot, like etcdutl",
-        describe: utl::command,
-        run: utl::run,
-    },
-    tool::<cert::Args>("cert", "create a cluster secret or TLS certificates"),
-    tool::<launchers::Args>("launchers DIR", "write etcd, etcdctl and etcdutl, as in etcd 3"),
-    tool::<Completion>("completion SHELL", "print completions for bash, zsh or fish"),
-    tool::<Man>("man", "print the manual page"),
-    tool::<member::Version>("version", "print the version"),
+    }
+}
+
+const fn of_v2(usage: &'static str, summary: &'static str) -> Command {
+    Command { usage, summary, describe: v2::manual::describe, run: |args| v2::run_only_v2(&args) }
+}
+
+/// The commands by job, as the help shows them. `ctl` and `v2` have a line in each job that needs them.
+const GROUPS: &[(&str, &[Command])] = &[
+    (
+        "Keys and locks",
+        &[
+            #[cfg(feature = "v3")]
+            of_ctl("ctl put KEY VALUE", "write a key"),
+            #[cfg(feature = "v3")]
+            of_ctl("ctl get KEY", "read a key"),
+            #[cfg(feature = "v3")]
+            of_ctl("ctl lock NAME -- CMD", "run a command on one machine at a time"),
+            #[cfg(feature = "v3")]
+            of_ctl("ctl --help", "list all v3 commands: watch, lease, txn, ..."),
+            of_v2("v2 --help", "list all v2 commands: set, ls, watch, ..."),
+        ],
+    ),
+    (
+        "Services",
+        &[
+            of_v2("v2 announce KEY VALUE", "keep a service registered while this runs"),
+            #[cfg(feature = "v3")]
+            tool::<services::Args>("services", "show which instances are up, down or flapping"),
+            #[cfg(feature = "v3")]
+            tool::<follow::Args>("follow PREFIX -- CMD", "run a command whenever the instances change"),
+            #[cfg(feature = "v3")]
+            tool::<dns::Args>("dns", "answer DNS queries for the services"),
+        ],
+    ),
+    (
+        "Cluster",
+        &[
+            tool::<status::Args>("status", "show a cluster's members and problems"),
+            tool::<health::Args>("health", "run a health check on one member"),
+            #[cfg(feature = "v3")]
+            of_ctl("ctl member list", "list the members; also add and remove"),
+            tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
+            tool::<recover::Args>("recover [DATA-DIR]", "recover from a permanent loss of quorum"),
+            Command {
+                usage: "config [FLAGS]",
+                summary: "show a member's configuration",
+                describe: member::config_command,
+                run: |args| member::run([vec!["config".into()], args].concat(), false, &head()),
+            },
+            Command {
+                usage: "demo",
+                summary: "run a three-member cluster on this machine",
+                describe: demo::command,
+                run: |args| with_text(args, demo::run),
+            },
+        ],
+    ),
+    (
+        "Security",
+        &[
+            tool::<cert::Args>("cert secret", "print a cluster secret; also TLS certificates"),
+            tool::<limit::Args>("limit", "show or set prefix quotas and rate limits"),
+            tool::<reset_password::Args>("reset-password", "give root a new password"),
+        ],
+    ),
+    (
+        "Backups and mistakes",
+        &[
+            tool::<backup::Args>("backup --out FILE", "save all keys of a running cluster"),
+            tool::<archive::Args>("archive DIR", "keep a continuous, point-in-time backup"),
+            tool::<check::Args>("check FILE|DATA-DIR", "check a backup or a data directory for damage"),
+            Command {
+                usage: "restore FILE [FLAGS]",
+                summary: "create a member of a new cluster from a backup",
+                describe: restore::command,
+                run: |args| with_text(args, restore::run),
+            },
+            tool::<changes::Args>("changes PREFIX", "list who has changed keys, and when"),
+            tool::<undo::Args>("undo PREFIX --to 10m", "restore keys after a mistake"),
+        ],
+    ),
+    (
+        "Moving from etcd",
+        &[
+            tool::<import::Args>("import --from URL", "migrate keys from etcd to a new cluster"),
+            tool::<swap::Args>("swap check|back", "dry-run or roll back an in-place etcd swap"),
+            Command {
+                usage: "utl --help",
+                summary: "inspect or restore a snapshot, like etcdutl",
+                describe: utl::command,
+                run: utl::run,
+            },
+            tool::<launchers::Args>("launchers DIR", "write etcd, etcdctl and etcdutl, as in etcd 3"),
+        ],
+    ),
+    (
+        "This program",
+        &[
+            tool::<Completion>("completion SHELL", "print completions for bash, zsh or fish"),
+            tool::<Man>("man", "print the manual page"),
+            tool::<member::Version>("version", "print the version"),
+        ],
+    ),
 ];
+
+/// Returns each command once.
+fn commands() -> impl Iterator<Item = &'static Command> {
+    let mut seen = BTreeSet::new();
+    GROUPS.iter().flat_map(|(_, commands)| *commands).filter(move |command| seen.insert(command.name()))
+}
 
 const ETCD3_HEAD: &str = "\
 etcd: this is quorate, with the names and the defaults of etcd 3
@@ -121,7 +177,7 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
         (Some(Program::Etcdutl), _) => utl::run(args),
         (None, None) => member::run(args, false, &head()),
         (None, Some("help")) => run([&args[1..], &["--help".into()]].concat()),
-        (None, Some(name)) => match COMMANDS.iter().find(|command| command.name() == name) {
+        (None, Some(name)) => match commands().find(|command| command.name() == name) {
             // The flags of a member have one dash.
             Some(command) if args.len() == 2 && args[1] == "-help" => (command.run)(vec!["--help".into()]),
             Some(command) => (command.run)(args.split_off(1)),
@@ -132,10 +188,10 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
 
 fn unknown(name: &str) -> String {
     // Both tools can announce a service, and the manual uses that for v2.
-    let mut parents = COMMANDS.iter().filter(|command| name != "announce" || command.name() == "v2");
+    let mut parents = commands().filter(|command| name != "announce" || command.name() == "v2");
     let hint = match parents.find(|command| (command.describe)().find_subcommand(name).is_some()) {
         Some(parent) => format!(", did you mean quorate {} {name}?", parent.name()),
-        None => suggestion(name, "", COMMANDS.iter().map(Command::name)),
+        None => suggestion(name, "", commands().map(Command::name)),
     };
     let see = if hint.is_empty() { "; see" } else { " See" };
     format!("unknown command {name:?}{hint}{see} --help")
@@ -143,11 +199,13 @@ fn unknown(name: &str) -> String {
 
 /// The beginning of the help.
 fn head() -> String {
+    let line = |usage: &str, summary: &str| format!("  quorate {usage:<24}{summary}\n");
     let mut text =
         "quorate: a replicated key-value store that speaks the etcd v2 and v3 APIs\n\nUsage:\n".to_owned();
-    let commands = COMMANDS.iter().map(|command| (command.usage, command.summary));
-    for (usage, summary) in [("[FLAGS]", "run a member")].into_iter().chain(commands) {
-        _ = writeln!(text, "  quorate {usage:<24}{summary}");
+    text += &line("[FLAGS]", "run a member");
+    for (job, commands) in GROUPS {
+        _ = writeln!(text, "\n{job}:");
+        text.extend(commands.iter().map(|command| line(command.usage, command.summary)));
     }
     text + "\nquorate help COMMAND describes a command.\n\n\
             Machines form a cluster with -discovery URL -peer-addr auto. Any running\n\
@@ -157,7 +215,7 @@ fn head() -> String {
 
 fn describe_all() -> clap::Command {
     crate::server::config::command()
-        .subcommands(COMMANDS.iter().map(|command| (command.describe)().name(command.name())))
+        .subcommands(commands().map(|command| (command.describe)().name(command.name())))
 }
 
 /// Print completions for a shell
