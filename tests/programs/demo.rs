@@ -42,6 +42,7 @@ fn the_demo_succeeds() {
         "1. Three machines find each other",
         &format!("clients {}, peers {}", client + 2, peer + 2),
         &format!("open http://127.0.0.1:{client}/ in a browser"),
+        "the discovery service keeps running",
         "2. Services announce themselves",
         "set /announce/services/apache80 = 10.0.0.11:80",
         "v3 client: PUT /announce/services/mail25 = 10.0.0.14:25",

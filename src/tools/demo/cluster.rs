@@ -22,7 +22,7 @@ pub(super) struct Cluster {
     pub(super) state: Arc<SharedState>,
     pub(super) api: Api,
     pub(super) members: Vec<Process>,
-    /// The discovery service, while it is needed.
+    /// The discovery service, once it runs.
     pub(super) discovery: Option<Process>,
     pub(super) clients: Tasks,
     /// The address of the name server, once it runs.

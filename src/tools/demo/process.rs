@@ -25,8 +25,6 @@ pub(super) struct Process {
     pub(super) name: String,
     pub(super) ports: Ports,
     discovery: Option<String>,
-    /// The peer URL of a member, for a machine that joins without the discovery service.
-    peer: Option<String>,
     dir: PathBuf,
     child: Option<Child>,
 }
@@ -34,7 +32,7 @@ pub(super) struct Process {
 impl Process {
     /// Creates a member that is not started yet. Its data and log are in `dir`.
     pub(super) fn new(name: &str, ports: Ports, discovery: Option<String>, dir: &Path) -> Self {
-        Self { name: name.to_owned(), ports, discovery, peer: None, dir: dir.to_owned(), child: None }
+        Self { name: name.to_owned(), ports, discovery, dir: dir.to_owned(), child: None }
     }
 
     pub(super) fn log_path(&self) -> PathBuf {
@@ -50,9 +48,8 @@ impl Process {
         self.dir.join(format!("{}.etcd", self.name))
     }
 
-    /// Deletes the data of a member that does not run. Its next start joins through the member at `peer`.
-    pub(super) fn replace_disk(&mut self, peer: String) -> Result<(), Failure> {
-        self.peer = Some(peer);
+    /// Deletes the data of a member that does not run.
+    pub(super) fn replace_disk(&self) -> Result<(), Failure> {
         std::fs::remove_dir_all(self.data_dir())
             .map_err(|error| Failure(format!("cannot delete the data of {}: {error}", self.name)))
     }
@@ -63,9 +60,6 @@ impl Process {
         let mut args = vec!["-name", &self.name, "-listen-client-urls", &client, "-listen-peer-urls", &peer];
         if let Some(url) = &self.discovery {
             args.extend(["-discovery", url, "-cluster-vote-delay", VOTE_DELAY]);
-        }
-        if let Some(url) = &self.peer {
-            args.extend(["-peers", url]);
         }
         args.extend(["-data-dir", &data_dir]);
         args.into_iter().map(str::to_owned).collect()

@@ -97,11 +97,7 @@ async fn form_cluster(cluster: &mut Cluster) -> Result<Duration, Failure> {
         leader + 1,
         seconds(formed)
     ));
-    if let Some(mut service) = cluster.discovery.take() {
-        service.terminate();
-        service.wait_or_kill().await;
-    }
-    state.log("the discovery service is stopped, because the members do not depend on it");
+    state.log("the discovery service keeps running, because new machines need it to find the cluster");
     if let Some(url) = cluster.web_page() {
         state.log(format!("open {url} in a browser to watch the next steps"));
     }
@@ -351,8 +347,7 @@ async fn replace_machine(cluster: &mut Cluster) -> Result<Duration, Failure> {
     let (lost, survivor) = (cluster.members.len() - 1, 0);
     let lost_at = Instant::now();
     cluster.kill_member(lost)?;
-    let peer = cluster.members[survivor].ports.peer_url();
-    cluster.members[lost].replace_disk(peer)?;
+    cluster.members[lost].replace_disk()?;
     state.log(format!("m{} is killed, and its data is deleted", lost + 1));
     wait_until_it_survives(cluster, survivor, 0).await?;
     state.log("the cluster would not survive another failure");
