@@ -21,6 +21,7 @@ pub(super) fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConf
     transport.snapshot_bytes = transport.snapshot_bytes.max(memory::available(config));
     let listed = config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone());
     transport.configured_urls = listed.chain(config.peer_urls_to_ask()).collect();
+    transport.logs_like_etcd = config.is_etcd3;
     transport
 }
 

@@ -377,7 +377,7 @@ fn log_state(identity: &Identity, recovered: &Recovered) {
         cluster = format_args!("{:x}", identity.cluster_id),
         applied = recovered.state.applied.index,
         log_entries = recovered.entries.len(),
-        "the member continues with this state"
+        "the member starts with this state"
     );
 }
 

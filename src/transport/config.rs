@@ -74,6 +74,8 @@ pub struct TransportConfig {
     pub head_timeout: Duration,
     /// Upper bound for sending the queues and closing the connections at shutdown.
     pub shutdown_deadline: Duration,
+    /// Whether the line about a new connection also has the words of etcd.
+    pub logs_like_etcd: bool,
 }
 
 impl TransportConfig {
@@ -130,6 +132,7 @@ impl Default for TransportConfig {
             connections: 512,
             head_timeout: Duration::from_secs(5),
             shutdown_deadline: Duration::from_secs(1),
+            logs_like_etcd: false,
         }
     }
 }

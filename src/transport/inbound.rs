@@ -23,7 +23,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::connections::ConnectionState;
 use super::handshake::{self, Caller, status_text};
-use super::logging::{LINES_PER_MINUTE, one_line};
+use super::logging::{LINES_PER_MINUTE, SHUTTING_DOWN, one_line};
 use super::outbox::{Lane, URGENT_HEADER};
 use super::peer::Peer;
 use super::peers::Peers;
@@ -89,7 +89,7 @@ impl Inbound {
     /// Checks whether a caller may open a stream or continue it.
     fn check_admitted(&self, caller: &Caller) -> Result<(), Status> {
         if self.stopping.load(Ordering::SeqCst) {
-            return Err(Status::unavailable("this member is shutting down"));
+            return Err(Status::unavailable(SHUTTING_DOWN));
         }
         let admitted = self.shared.inbox.admits(caller.claim());
         admitted.map_err(|reason| handshake::refusal(self.shared.identity.member_id, caller.member, &reason))
@@ -129,7 +129,7 @@ impl Inbound {
     fn log_refusal(&self, from: u64, address: SocketAddr, status: &Status) {
         let reason = one_line(status.message());
         let mut refusals = lock(&self.refusals);
-        if refusals.get(&from) == Some(&reason) {
+        if reason == SHUTTING_DOWN || refusals.get(&from) == Some(&reason) {
             return;
         }
         if refusals.len() >= REFUSALS_MAX {

@@ -14,6 +14,31 @@ const TEXT_CHARS_MAX: usize = 300;
 /// How many lines about other hosts are logged in one minute, for each kind of line.
 pub(super) const LINES_PER_MINUTE: u32 = 30;
 
+/// A member ends its streams with this text when it stops. Its peers compare the text, so it must not change.
+pub(super) const SHUTTING_DOWN: &str = "this member is shutting down";
+
+/// The reason that a peer records for [`SHUTTING_DOWN`].
+pub(super) const HAS_SHUT_DOWN: &str = "the peer has shut down";
+
+/// Whether a failed connection only shows that the process or its machine is off. Any other failure, such as
+/// a wrong certificate, needs an operator.
+pub(super) fn shows_absence(reason: &str) -> bool {
+    const SIGNS: [&str; 10] = [
+        "connection refused",
+        "no route to host",
+        "unreachable",
+        "timed out",
+        "deadline has elapsed",
+        "does not answer",
+        "cannot look up",
+        "has not answered",
+        "closed the connection",
+        HAS_SHUT_DOWN,
+    ];
+    let reason = reason.to_lowercase();
+    SIGNS.iter().any(|sign| reason.contains(sign))
+}
+
 /// Says in one line why a connection failed. The layers of the libraries above the cause are left out.
 pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
     let words = successors(Some(error), |&error| error.source()).find_map(in_words);

@@ -27,6 +27,7 @@ use super::demand::Demand;
 use super::dial::MemberConnection;
 use super::handshake::{self, status_text};
 use super::inbox::Outgoing;
+use super::logging::{HAS_SHUT_DOWN, SHUTTING_DOWN, shows_absence};
 use super::outbox::{Lane, Outbox, URGENT_HEADER};
 use super::shared::{Shared, lock};
 use super::snapshot::sender::SnapshotTask;
@@ -369,7 +370,11 @@ impl Peer {
     /// Starts to send the queue, because the peer accepted the stream.
     fn connect(&self, url: &str) {
         // The words of etcd, for which Bitnami's scripts wait.
-        let state = "established TCP streaming connection with remote peer";
+        let state = self
+            .shared
+            .config
+            .logs_like_etcd
+            .then_some("established TCP streaming connection with remote peer");
         tracing::info!(state, peer = format_args!("{:x}", self.id), url, "connected to peer");
         self.counters.connected(url);
         if lock(&self.outbox).connect(&self.shared.config) {
@@ -379,15 +384,20 @@ impl Peer {
     }
 
     /// Logs the end of a connection, and calls `Inbox::unreachable` if the peer was connected. Each
-    /// reason is logged once per outage.
+    /// reason is logged once per outage. The absence of a peer that has said that it stops is no warning.
     fn report_end(&self, url: &str, end: &ConnectionEnd) {
         let was_connected = lock(&self.outbox).disconnect();
         if *self.lifecycle.borrow() != Lifecycle::Running {
             return;
         }
-        if self.counters.failed(&end.reason) {
-            let (peer, reason) = (format_args!("{:x}", self.id), &end.reason);
+        let reason = if end.reason == SHUTTING_DOWN { HAS_SHUT_DOWN } else { &end.reason };
+        if self.counters.failed(reason) {
+            let peer = format_args!("{:x}", self.id);
             match (end.accepted, end.refused) {
+                _ if reason == HAS_SHUT_DOWN => tracing::info!(peer, url, "a peer has shut down"),
+                (None, false) if self.counters.has_failed_with(HAS_SHUT_DOWN) && shows_absence(reason) => {
+                    tracing::debug!(peer, url, %reason, "a peer has not returned yet");
+                }
                 (Some(_), _) => tracing::warn!(peer, url, %reason, "lost the connection to a peer"),
                 (None, true) => tracing::warn!(peer, url, %reason, "a peer refuses this member"),
                 (None, false) => tracing::warn!(peer, url, %reason, "cannot connect to a peer"),

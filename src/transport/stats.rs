@@ -149,6 +149,11 @@ impl Counters {
         is_new
     }
 
+    /// Whether this error has occurred since the last connection.
+    pub(super) fn has_failed_with(&self, error: &str) -> bool {
+        lock(&self.state).errors.iter().any(|known| known == error)
+    }
+
     pub(super) fn round_trip(&self, time: Duration) {
         let mut state = lock(&self.state);
         state.round_trip = Some(time);

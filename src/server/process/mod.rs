@@ -217,7 +217,7 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
 
         let member = server.handle();
         let next = tokio::select! {
-            ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => match ended {
+            ended = follow(&server, &machine, &mut systemd, hangup.as_mut(), config.is_etcd3) => match ended {
                 Err(end) if end.cause() == StopCause::Superseded && !needs_operator(&config) => {
                     Continue((Purpose::Run, None))
                 }
@@ -375,6 +375,7 @@ async fn follow(
     machine: &SharedMachine,
     systemd: &mut Systemd,
     mut hangup: Option<&mut Signal>,
+    is_etcd3: bool,
 ) -> Result<(), ServerError> {
     let handle = server.handle();
     let mut status_due = interval(systemd.interval(STATUS_INTERVAL));
@@ -390,10 +391,12 @@ async fn follow(
             ready = server.announced(), if !is_ready => {
                 if let Err(end) = ready { return end.into_failure(); }
                 is_ready = true;
-                tracing::info!("ready: the cluster has a leader and knows this member");
-                // The words of etcd, for which Testcontainers, pifpaf and Bitnami's scripts wait.
-                tracing::info!("ready to serve client requests");
-                tracing::info!(urls = join(server.client_urls()), "serving client traffic");
+                // Scripts wait for the words of both lines, which are those of etcd.
+                let urls = join(server.client_urls());
+                tracing::info!(urls, "ready to serve client requests");
+                if is_etcd3 {
+                    tracing::info!(urls, "serving client traffic");
+                }
             }
             ended = server.ended() => return ended,
             _ = status_due.tick() => {}

@@ -253,7 +253,7 @@ def first_leader(ctx):
     member, *others = sorted(ctx.static_cluster(), key=lambda member: member.leads())
     gateway.put(member, "/key", "v")
     restart_alone(member, others)
-    eventually(lambda: "continues with this state" in member.output(), 30, "the member has read its data")
+    eventually(lambda: "starts with this state" in member.output(), 30, "the member has read its data")
     expect_equal(gateway.pairs(member, "/key", serializable=True), {"/key": "v"}, "a local read")
 
     def read():

@@ -244,7 +244,7 @@ fn check_upgrade(archive: &Path) {
     // One member has crashed while it replaced its identity, and another one crashes after that.
     fs::write(cluster.path("m0/member/identity.tmp"), "{\"form").unwrap();
     cluster.members[1].start().unwrap();
-    cluster.wait("the start", |cluster| cluster.members[1].log_text().contains("continues with this state"));
+    cluster.wait("the start", |cluster| cluster.members[1].log_text().contains("with this state"));
     let is_converted = cluster.members[1].log_text().contains("stop all of them");
     assert_eq!(is_converted, archive.ends_with("bbf44a1.tar.gz"));
     // In the second round, the members start from checkpoints of this version.
