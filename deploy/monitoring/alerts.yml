@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. The job that scrapes the members must be named "quorate".
+# The jobs "quorate-archive" and "quorate-dns" are optional.
 # observe.md describes how to use them. tests/e2e/members/alerts.py creates the fault of each alert.
 groups:
   - name: quorate
@@ -9,7 +10,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Run `quorate status`, which says whether the cluster needs this member, and what to do.
+          description: Run `quorate status`, which says whether the cluster needs this member, and what to do. Remove a retired machine from the targets.
 
       - alert: QuorateDown
         expr: sum by (job) (up{job="quorate"}) == 0
@@ -33,7 +34,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no leader"
-          description: Writes fail, and reads may return old data. Start the other members, and check the network on port 7001.
+          description: Writes fail, and so do reads, unless they accept old data. Start the other members, and check the network on port 7001.
 
       - alert: QuorateUnhealthy
         expr: quorate_healthy{job="quorate"} == 0
@@ -59,9 +60,11 @@ groups:
           summary: "{{ $labels.instance }} has the alarm {{ $labels.type }}"
           description: deploy/repair.md lists the remedy for each alarm.
 
-      # Remove this rule for a cluster of one or two members, which always needs all of them.
+      # Remove this rule for a cluster of two voters, which always needs both.
       - alert: QuorateNoSpareMember
-        expr: max by (job) (quorate_failures_survived{job="quorate"}) == 0
+        expr: >-
+          max by (job) (quorate_failures_survived{job="quorate"}) == 0
+          unless max by (job) (quorate_wanted_voters{job="quorate"}) == 1
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -76,12 +79,21 @@ groups:
           summary: The discovery token belongs to another cluster, which new machines will join
           description: Stop that cluster, and give all machines a new token (deploy/healing.md).
 
-      - alert: QuorateFrequentElections
-        expr: increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m]) > 3
+      - alert: QuorateDiscoveryFails
+        # Only the leader has the value 1. The range bridges an election.
+        expr: max by (job) (max_over_time(quorate_discovery_failing{job="quorate"}[2m])) == 1
+        for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value }} new leaders in 15 minutes"
-          description: Members are overloaded or lose messages. Check the disks, the CPU and the network, or increase -election-timeout.
+          summary: New machines cannot find the cluster, because the discovery service is down or has dropped the token
+          description: Start a service at the same address, or give all machines -peers. `quorate status` shows the error.
+
+      - alert: QuorateFrequentElections
+        expr: increase(quorate_leader_losses_total{job="quorate"}[15m]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has lost its leader {{ $value | printf \"%.0f\" }} times in 15 minutes"
+          description: Members crash, are overloaded or lose messages. Check the disks, the CPU and the network, or increase -election-timeout.
 
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="quorate"}[5m])) > 0.5
@@ -117,10 +129,15 @@ groups:
           description: Give the members more CPU (deploy/sizing.md), check their disks, or use longer TTLs.
 
       - alert: QuorateRequestsFail
+        # A v3 call is canceled when its client gives up. Streams, and calls that wait for a lock, also end that way by design.
         expr: >-
           sum by (instance) (rate(etcd_http_failed_total{job="quorate",code=~"5.."}[5m]))
           / sum by (instance) (rate(etcd_http_received_total{job="quorate"}[5m])) > 0.01
-        for: 5m
+          or sum by (instance) (rate(grpc_server_handled_total{job="quorate",grpc_type="unary",grpc_method!~"Lock|Campaign",
+            grpc_code=~"Unavailable|DeadlineExceeded|Canceled|Internal|DataLoss"}[5m]))
+          / sum by (instance) (rate(grpc_server_handled_total{job="quorate",grpc_type="unary"}[5m])) > 0.01
+        # Longer than the range, so that the failures of one restart or election never suffice.
+        for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot serve {{ $value | humanizePercentage }} of its requests"
@@ -167,6 +184,24 @@ groups:
         annotations:
           summary: "The archive on {{ $labels.instance }} has a new gap, or cannot save a base"
           description: quorate check shows the points that it has, and its log has the reason.
+
+      - alert: QuorateBackupOverdue
+        # Only `quorate backup --every` sets the metric. The range outlasts restarts and replacements, which lose it.
+        # The alert ends after a week, because the schedule may have been given up.
+        expr: time() - max by (job) (max_over_time(quorate_backup_due_timestamp_seconds{job="quorate"}[15d])) > 0 < 7 * 86400
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "The scheduled backup is {{ $value | humanizeDuration }} late"
+          description: Check `systemctl status quorate-backup quorate-backup.timer`. If you have ended the schedule, silence this alert for a week.
+
+      - alert: QuorateDnsStale
+        expr: quorate_dns_stale{job="quorate-dns"} == 1 or up{job="quorate-dns"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The DNS server on {{ $labels.instance }} does not follow the cluster"
+          description: It returns old addresses, or none. The log of quorate dns has the reason.
 
       - alert: QuorateDiskNearlyFull
         expr: quorate_disk_free_bytes{job="quorate"} < 3 * quorate_disk_reserve_bytes{job="quorate"}

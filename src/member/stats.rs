@@ -16,6 +16,8 @@ pub(crate) struct ServerStats {
     pub checkpoints: Durations,
     /// How often this member saw a new leader.
     pub leader_changes: AtomicU64,
+    /// How often it lost its leader, or its own leadership, without a transfer.
+    pub leader_losses: AtomicU64,
     /// Writes of this member's clients that are not applied yet.
     pending_writes: AtomicU64,
     /// The backlog of keep-alives: their number, and their delay.
@@ -71,12 +73,13 @@ impl ServerStats {
         }
     }
 
-    pub(crate) fn write_metrics(&self, metrics: &mut Metrics) {
+    /// `is_gone` says whether a member is a standby that self-healing will drop.
+    pub(crate) fn write_metrics(&self, metrics: &mut Metrics, is_gone: impl Fn(u64) -> bool) {
         self.write_disk_durations(metrics);
         self.write_consensus(metrics);
         self.write_memory(metrics);
         self.write_revisions(metrics);
-        self.write_lag(metrics);
+        self.write_lag(metrics, is_gone);
     }
 
     fn write_disk_durations(&self, metrics: &mut Metrics) {
@@ -102,6 +105,11 @@ impl ServerStats {
             "etcd_server_leader_changes_seen_total",
             "How often this member saw a new leader.",
             load(&self.leader_changes),
+        );
+        metrics.counter(
+            "quorate_leader_losses_total",
+            "How often this member lost its leader. Starts and leadership transfers do not count.",
+            load(&self.leader_losses),
         );
         metrics.gauge(
             "etcd_server_proposals_pending",
@@ -154,11 +162,12 @@ impl ServerStats {
         );
     }
 
-    fn write_lag(&self, metrics: &mut Metrics) {
-        let lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    fn write_lag(&self, metrics: &mut Metrics, is_gone: impl Fn(u64) -> bool) {
+        let mut lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lag.retain(|id, _| !is_gone(*id));
         metrics.gauges(
             "quorate_follower_lag_entries",
-            "Committed log entries that a member lacks. Only the leader has this metric.",
+            "Committed log entries that a member lacks. Only the leader has this metric. It omits standbys that are down.",
             lag.into_iter().map(|(id, entries)| (vec![("To", format!("{id:x}"))], entries as f64)),
         );
     }

@@ -51,7 +51,9 @@ pub enum TokenProblem {
     Lost,
     /// The service has dropped it for good, and the settings name no members, so no machine can join.
     Gone(String),
-    /// For now, only a machine whose settings name a member can join.
+    /// The service does not answer, and the settings name no members, so no machine with the same settings can join.
+    Unanswered(String),
+    /// The service fails, but the settings name members, through which machines can join.
     NeedsPeers(String),
 }
 
@@ -88,6 +90,11 @@ pub enum Alarm {
 impl Status {
     pub(crate) fn has_lost_token(&self) -> bool {
         self.token_problem.as_deref() == Some(&TokenProblem::Lost)
+    }
+
+    /// Whether a new machine with the settings of this leader would fail at the discovery service.
+    pub(crate) fn lacks_discovery(&self) -> bool {
+        matches!(self.token_problem.as_deref(), Some(TokenProblem::Gone(_) | TokenProblem::Unanswered(_)))
     }
 
     /// Whether this member takes itself for the leader.

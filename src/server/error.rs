@@ -107,6 +107,11 @@ impl StartError {
             Self::Config(error) => error.to_string(),
             Self::Tls(error) => error.to_string(),
             Self::Storage(error) => error.to_string(),
+            Self::Discovery(error @ DiscoveryError::Unreachable { .. }) => format!(
+                "{} If the service is gone, a new machine can still join a running cluster: also set {} to the peer address of a member",
+                error.message(audience),
+                audience.name(Setting::Peers)
+            ),
             Self::Discovery(error) => error.message(audience),
             Self::Dns(reason) => {
                 format!("cannot find the members with {}: {reason}", audience.name(Setting::DiscoverySrv))

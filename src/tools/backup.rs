@@ -5,6 +5,7 @@ use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use crate::storage::{DataDir, StorageError};
 use crate::system::named_file::{STDOUT, is_stdout};
 use crate::tools::connection::ConnectionArgs;
+use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool, Usage, print_summary};
 use crate::transfer::backup::{
     BackupError, BackupFile, BackupStream, Contents, Source, salvage, stopped_state,
@@ -12,10 +13,13 @@ use crate::transfer::backup::{
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use crate::v2_client::Client;
+use bytes::Bytes;
 use clap::Parser;
+use reqwest::Method;
 use std::fs;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The arguments after `quorate backup`.
 #[derive(Debug, Parser)]
@@ -32,6 +36,9 @@ pub(crate) struct Args {
     /// The file to write, or - for standard output. An existing file is replaced when the new backup is complete
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// The interval of a scheduled backup, such as 1d. An alert then fires if the next backup is missing
+    #[arg(long, value_name = "TIME", value_parser = crate::text::user_input::duration, conflicts_with = "data_dir")]
+    every: Option<Duration>,
     /// Save the member's local state, even without a quorum. The last writes may be missing
     #[arg(long)]
     local: bool,
@@ -67,8 +74,21 @@ impl Tool for Args {
         let name =
             if self.out.as_os_str() == STDOUT { String::new() } else { format!("{}: ", self.out.display()) };
         let summary = format!("{name}{nodes} keys and directories at index {}\n", head.store_index);
-        Ok(print_summary(&self.out, &summary)?)
+        print_summary(&self.out, &summary)?;
+        // The backup is complete, so the command succeeds in any case.
+        if let Some(interval) = self.every
+            && let Err(error) = report_schedule(&self.connection, interval).await
+        {
+            warn(&format!("the cluster does not know when the next backup is due: {error}"));
+        }
+        Ok(())
     }
+}
+
+async fn report_schedule(connection: &ConnectionArgs, interval: Duration) -> Result<(), Failure> {
+    let mut remote = Remote::new(connection, "/v2/backup", "the role root")?;
+    remote.call(Method::PUT, &format!("every={}", interval.as_secs()), Bytes::new()).await?;
+    Ok(())
 }
 
 /// Saves a backup as [`FILE_IN_DIR`] in `dir`, which is created if it is missing.
@@ -80,7 +100,7 @@ pub(crate) async fn save_to_dir(
     has_endpoints: bool,
     data_dir: Option<&Path>,
     dir: &Path,
-    timeout: Option<std::time::Duration>,
+    timeout: Option<Duration>,
 ) -> Result<(), BackupError> {
     let mut source = Source::of(client, warn);
     source.timeout = timeout.unwrap_or(source.timeout);

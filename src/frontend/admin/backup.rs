@@ -1,16 +1,19 @@
-//! `GET /v2/backup`: all keys, in the format of [`crate::transfer::backup`].
+//! `/v2/backup`: sends all keys in the format of [`crate::transfer::backup`], and notes when the next backup is due.
 
+use super::parameters::{Failure, Parameters};
 use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::download::{self, Sender, TooSlow};
-use crate::member::{Consistency, View};
+use crate::member::{Consistency, Metrics, View};
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
 use crate::transfer::tokens::{self, Tokens};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
 use hyper::StatusCode;
 use std::io;
+use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
 
 /// Whether a request is for a backup of the member's own state, which may be old.
 pub(crate) fn reads_own_state(query: Option<&str>) -> bool {
@@ -49,6 +52,28 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
         response.headers_mut().insert(OMITTED_HEADER, text);
     }
     response
+}
+
+/// A scheduled backup is on its disk, and the next one follows in `every` seconds. Only the client knows both.
+pub(crate) fn expect_next(app: &App, query: Option<&str>) -> Response {
+    match Parameters::parse(query, &["every"]).and_then(|given| given.get::<u64>("every")) {
+        Ok(Some(seconds)) => {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            app.counters.backup_due.store(now.saturating_add(seconds), Ordering::Relaxed);
+            response::message(StatusCode::OK, "the next backup is expected")
+        }
+        Ok(None) => Failure::invalid("the parameter every is missing").respond(),
+        Err(failure) => failure.respond(),
+    }
+}
+
+pub(super) fn write_metrics(metrics: &mut Metrics, app: &App) {
+    let due = app.counters.backup_due.load(Ordering::Relaxed);
+    metrics.gauges(
+        "quorate_backup_due_timestamp_seconds",
+        "When the next backup is due, in seconds since 1970. Missing until `quorate backup --every` has reported to this member.",
+        (due > 0).then(|| (vec![], due as f64)),
+    );
 }
 
 /// Describes what a backup without a login lacks.

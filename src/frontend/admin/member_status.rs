@@ -73,7 +73,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let has_wrong_clock = clock_ahead_seconds != 0 && ![0, status.id].contains(&status.condition.leader);
     let (token_gone, token_notice) = match status.token_problem.as_deref() {
         Some(TokenProblem::Gone(reason)) => (Some(advice::of_gone_token(reason)), None),
-        Some(TokenProblem::NeedsPeers(reason)) => {
+        Some(TokenProblem::Unanswered(reason) | TokenProblem::NeedsPeers(reason)) => {
             (None, Some(format!("new machines need -peers to join: {reason}")))
         }
         Some(TokenProblem::Lost) | None => (None, None),

@@ -9,7 +9,7 @@ use crate::frontend::shared::statistics::counters::{
     Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind,
 };
 use crate::member::{DurationCounts, Metrics, PeerTraffic, Traffic};
-use crate::replica::Reserve;
+use crate::replica::{Newcomers, Reserve};
 use crate::tls::TlsPort;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -29,6 +29,8 @@ pub(crate) async fn text(app: &App) -> Result<String, String> {
         return metrics.encode();
     }
     member(&mut metrics, app);
+    healing(&mut metrics, app);
+    super::backup::write_metrics(&mut metrics, app);
     operations(&mut metrics, &app.counters);
     requests(&mut metrics, &app.counters);
     app.counters.calls.write_metrics(&mut metrics);
@@ -157,11 +159,6 @@ fn member(metrics: &mut Metrics, app: &App) {
             reserve.standbys.into(),
         );
     }
-    gauge(
-        "quorate_token_lost",
-        "Whether this member leads, and its discovery token belongs to another cluster.",
-        status.has_lost_token().into(),
-    );
     gauge("quorate_raft_term", "Current Raft term.", status.condition.term);
     gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);
     gauge("quorate_store_nodes", "Number of keys and directories.", state.nodes as u64);
@@ -203,6 +200,27 @@ fn member(metrics: &mut Metrics, app: &App) {
         "quorate_version",
         "Version of Quorate.",
         [(vec![("version", version), ("commit", crate::COMMIT.to_owned())], 1.0)],
+    );
+}
+
+fn healing(metrics: &mut Metrics, app: &App) {
+    let (status, state) = (app.member.status(), app.member.summary());
+    let settings = state.healing_settings();
+    metrics.gauge(
+        "quorate_token_lost",
+        "Whether this member leads, and its discovery token belongs to another cluster.",
+        status.has_lost_token().into(),
+    );
+    metrics.gauge(
+        "quorate_discovery_failing",
+        "Whether this member leads, and new machines cannot find the cluster because the discovery service fails. 0 with -peers.",
+        (status.lacks_discovery() && settings.newcomers != Newcomers::Closed).into(),
+    );
+    let voters = state.members.values().filter(|member| !member.learner).count();
+    metrics.gauge(
+        "quorate_wanted_voters",
+        "The size of a cluster that heals itself; otherwise the number of voters.",
+        if settings.is_on { settings.size } else { voters } as f64,
     );
 }
 

@@ -164,6 +164,9 @@ async fn respond_to(
             ))
             .await
         }
+        Ok(Route::Backup) if request.method() == Method::PUT => {
+            backup::expect_next(app, request.uri().query())
+        }
         Ok(Route::Backup) => Box::pin(backup::handle(app, request.uri().query())).await,
         Ok(Route::Archive) => {
             Box::pin(archive::handle(app, request.uri().query(), Caller::of(request, connection))).await

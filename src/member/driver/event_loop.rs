@@ -436,7 +436,7 @@ impl Driver {
         self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
         self.context.alarms.set_cut_off(self.replica.is_cut_off() || self.context.alarms.stall.is_active());
         let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
-        publisher::update_status(&self.replica, &self.context, expired as u64);
+        publisher::update_status(&self.replica, &self.context, self.tick, expired as u64);
     }
 
     fn execute(&mut self, effect: Effect) -> Result<(), ServerError> {

@@ -11,7 +11,10 @@ use crate::replica::{Condition, DiskHealth, LowSpace, MemberInfo, Replica, Roste
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A leader that has been silent for this many ticks before an election has not transferred its leadership.
+const SILENT_TICKS: u32 = 5;
 
 /// The last published state, members and roster.
 #[derive(Default)]
@@ -129,7 +132,7 @@ impl Publisher {
 
 /// Updates the published status of this member, and logs changes. `expired` is the number of keys
 /// that expired since the last call.
-pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired: u64) {
+pub(crate) fn update_status(replica: &Replica, context: &DriverContext, tick: Duration, expired: u64) {
     let (known, now) = (context.status.load(), replica.condition());
     let before = &known.condition;
     // This runs after every batch, and many batches change nothing.
@@ -148,7 +151,11 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     let leader_changed = (before.term, before.leader) != (now.term, now.leader);
     let has_new_leader = leader_changed && now.leader != 0;
     if leader_changed {
-        log_leader(before, &now);
+        // A transfer leads straight to the next term. After a failure, a member first gives up its leader.
+        let was_silent = context.clock.since_leader_contact().is_some_and(|time| time >= tick * SILENT_TICKS);
+        let is_lost = before.leader != 0 && (before.term == now.term || was_silent);
+        log_leader(before, &now, is_lost);
+        context.stats.leader_losses.fetch_add(is_lost.into(), Ordering::Relaxed);
         context.stats.leader_changes.fetch_add(has_new_leader.into(), Ordering::Relaxed);
     }
 
@@ -185,7 +192,7 @@ fn log_disk(disk: DiskHealth) {
     }
 }
 
-fn log_leader(before: &Condition, now: &Condition) {
+fn log_leader(before: &Condition, now: &Condition, is_lost: bool) {
     if now.leads {
         tracing::info!(term = now.term, "this member became the leader");
     } else if now.leader != 0 {
@@ -194,7 +201,9 @@ fn log_leader(before: &Condition, now: &Condition) {
             leader = format_args!("{:x}", now.leader),
             "the cluster has a leader"
         );
-    } else if before.leader != 0 {
+    } else if is_lost {
         tracing::warn!(term = now.term, "there is no leader any more; an election follows");
+    } else if before.leader != 0 {
+        tracing::info!(term = now.term, "an election has begun");
     }
 }

@@ -192,8 +192,9 @@ impl Handle {
             return;
         };
         let (peers, space) = (running.peers.connected() as f64, &running.space);
-        running.stats.write_metrics(metrics);
-        write_v3_metrics(metrics, &self.summary(), &running.watches.ranges);
+        let (status, summary) = (self.status(), self.summary());
+        running.stats.write_metrics(metrics, |id| status.is_gone(&summary, id));
+        write_v3_metrics(metrics, &summary, &running.watches.ranges);
         for (name, help, value) in [
             ("quorate_peers_connected", "Number of members that this one has a connection to.", peers),
             (
@@ -212,7 +213,7 @@ impl Handle {
         let known = running.status.load();
         write_disk_state(metrics, known.condition.disk);
         let refused = known.condition.low_space.is_some();
-        let raised = !self.summary().raised_alarms.is_empty();
+        let raised = !summary.raised_alarms.is_empty();
         let of_cluster = [(Alarm::WritesRefused, refused), (Alarm::Raised, raised)];
         write_alarms(metrics, running.alarms.all().chain(of_cluster));
     }

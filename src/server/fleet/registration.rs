@@ -61,6 +61,7 @@ pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, 
         handle.set_token_problem(failure.map(|failure| match failure {
             Unregistered::Lost => TokenProblem::Lost,
             Unregistered::Refused(reason) if !has_peers => TokenProblem::Gone(reason),
+            Unregistered::Unanswered(reason) if !has_peers => TokenProblem::Unanswered(reason),
             Unregistered::Refused(reason) | Unregistered::Unanswered(reason) => {
                 TokenProblem::NeedsPeers(reason)
             }

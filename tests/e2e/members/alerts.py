@@ -1,28 +1,33 @@
 """The alert rules and the dashboard in deploy/monitoring, with a real Prometheus."""
 
+import functools
 import itertools
 import json
 import pathlib
 import re
 import time
+import types
 import urllib.parse
 
+from support import gateway
 from support.checking import check, eventually, expect, expect_equal
-from support.cluster import Member, can_write, connect, free_port, request
+from support.cluster import can_write, connect
 from support.disks import FaultyDisk
-from support.fleet import Fleet, wipe
+from support.fleet import Fleet, wait_for, wipe
 from support.keep_alives import Leases
-from support.operating import Archiver, endpoints, quorate
+from support.operating import PATIENCE, Archiver, endpoints, metric, quorate, shell_settings
+from support.prometheus import DEPLOY, MINUTE, RULES, Prometheus, scaled_rules
+from support.service_lookups import Server
+from support.steady_load import repeating
 from support.threads import frozen_core
 
-DEPLOY = pathlib.Path(__file__).parents[3] / "deploy"
 # Replaces the ranges of the rules, which are minutes or hours.
 RANGE = "20s"
 
 
 def rules():
     """The alert rules, without delays, and with short ranges and a short lag."""
-    text = (DEPLOY / "monitoring/alerts.yml").read_text()
+    text = RULES.read_text()
     text = re.sub(r"\n +for: \w+", "", text)
     text = re.sub(r"(quorate_archive_lag_seconds\S+ >) 60", r"\1 10", text)
     return re.sub(r"\[\d+[mh]\]", f"[{RANGE}]", text)
@@ -31,65 +36,6 @@ def rules():
 def dashboard_expressions():
     panels = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())["panels"]
     return [target["expr"].replace("$__rate_interval", RANGE) for panel in panels for target in panel["targets"]]
-
-
-class Prometheus:
-    """Scrapes and evaluates once a second."""
-
-    def __init__(self, ctx):
-        self.targets = {job: ctx.dir / f"{job}.json" for job in ("quorate", "quorate-archive")}
-        for job in self.targets:
-            self.set_targets([], job)
-        (ctx.dir / "rules.yml").write_text(rules())
-        (ctx.dir / "prometheus.yml").write_text(
-            f"""global: {{scrape_interval: 1s, evaluation_interval: 1s}}
-rule_files: [rules.yml]
-scrape_configs:
-  - job_name: quorate
-    file_sd_configs: [{{files: [{self.targets["quorate"]}], refresh_interval: 1s}}]
-    tls_config: {{insecure_skip_verify: true}}
-  - job_name: quorate-archive
-    file_sd_configs: [{{files: [{self.targets["quorate-archive"]}], refresh_interval: 1s}}]
-"""
-        )
-        port = free_port()
-        argv = ["prometheus", "--config.file", "prometheus.yml", "--storage.tsdb.path", "tsdb", "--web.listen-address", f"127.0.0.1:{port}"]
-        process = Member("prometheus", argv, ctx.dir / "prometheus.log", client_port=port)
-        ctx.members.append(process)
-        process.start()
-        self.url = f"http://127.0.0.1:{port}/api/v1"
-        eventually(lambda: self.ask("/query?query=1"), 30, "Prometheus runs")
-
-    def set_targets(self, members, job="quorate"):
-        groups = [{"targets": [member.address], "labels": {"__scheme__": member.url.split(":")[0]}} for member in members]
-        new = self.targets[job].with_suffix(".new")
-        new.write_text(json.dumps(groups))
-        new.rename(self.targets[job])
-
-    def ask(self, path):
-        try:
-            answer = request("GET", self.url + path)
-        except OSError:
-            return None
-        return answer.json["data"] if answer.status == 200 else None
-
-    def firing(self):
-        """The names of the active alerts, with the address of the member if the alert has one."""
-        alerts = [alert["labels"] for alert in self.ask("/alerts")["alerts"]]
-        return {(labels["alertname"], labels.get("instance")) for labels in alerts}
-
-    def expect_alert(self, name, member=None, timeout=45):
-        def fires():
-            return any(name == alert and (member is None or instance == member.address) for alert, instance in self.firing())
-
-        eventually(fires, timeout, f"the alert {name} fires", interval=0.5)
-
-    def unknown(self, expression):
-        """The metrics in an expression that no member has."""
-        known = set(self.ask("/label/__name__/values"))
-        names = re.findall(r"\b(?:quorate|etcd|process)_\w+", expression)
-        expect(names or "up{" in expression, f"no metric in {expression}")
-        return [name for name in names if name not in known]
 
 
 def standalone(ctx, name, *arguments):
@@ -148,10 +94,16 @@ class TlsMember:
         self.address, self.url = member.address, f"https://{member.address}"
 
 
+def dns_target(ctx, member):
+    """Starts `quorate dns`, and returns its address for Prometheus."""
+    address = Server(ctx, member).metrics
+    return types.SimpleNamespace(address=address, url=f"http://{address}")
+
+
 @check("alerts", timeout=400)
 def alerts(ctx):
     """Each alert fires when its fault is created, and none before. All metrics of the rules and the dashboard exist."""
-    prometheus = Prometheus(ctx)
+    prometheus = Prometheus(ctx, rules())
     prometheus.expect_alert("QuorateNotMonitored")
     members = ctx.static_cluster(start=False, extra=["-strict-reads=false"])
     disk = FaultyDisk(ctx, members[2])
@@ -165,12 +117,13 @@ def alerts(ctx):
     forgetful = standalone(ctx, "forgetful", "-snapshot-count", 20, "-log-bytes-min", 4096).start()
     archivers = [Archiver(ctx, members), Archiver(ctx, [forgetful], name="with-gap")]
     prometheus.set_targets([archiver.catch_up() for archiver in archivers], "quorate-archive")
+    prometheus.set_targets([dns_target(ctx, members[0])], "quorate-dns")
+    quorate(ctx, "backup", "--out", ctx.dir / "daily.gz", "--every", "1d", *endpoints(members))
     for number in range(50):
         ctx.put(members[number % 3], "/before", number, ttl=1)
-    eventually(lambda: prometheus.ask("/query?query=" + urllib.parse.quote("count(up==1)==5"))["result"], 20, "all targets")
+    eventually(lambda: prometheus.ask("/query?query=" + urllib.parse.quote("count(up==1)==6"))["result"], 20, "all targets")
     time.sleep(5)
-    # The election at the start is a new leader for each member, but not more than three. A delay of the machine leaves the
-    # ranges of the rules soon; a wrong rule keeps firing.
+    # A delay of the machine leaves the ranges of the rules soon; a wrong rule keeps firing.
     deadline = time.monotonic() + 60
     while firing := prometheus.firing():
         expect(time.monotonic() < deadline, f"alerts of a healthy cluster: {firing}")
@@ -252,12 +205,11 @@ def alerts(ctx):
     prometheus.expect_alert("QuorateTokenLost", outcast)
     prometheus.set_targets(members)
 
-    # A stopping leader transfers its leadership.
     deadline = time.monotonic() + 60
     while not any(name == "QuorateFrequentElections" for name, _ in prometheus.firing()):
         expect(time.monotonic() < deadline, "the alert QuorateFrequentElections does not fire")
         leader = ctx.leader(members)
-        leader.stop()
+        leader.kill()
         leader.start()
         ctx.wait_healthy(members)
 
@@ -279,3 +231,87 @@ def alerts(ctx):
         prometheus.expect_alert("QuorateArchiveBehind", archiver)
     tested = set(re.findall(r'"(Quorate\w+)"', pathlib.Path(__file__).read_text()))
     expect_equal(set(re.findall(r"alert: (\w+)", rules())) - tested, set(), "alerts without a test")
+
+
+def run_backup_unit(ctx, member, directory, has_timer):
+    """Runs the command of the unit, with a timer of some seconds. Returns the exit code."""
+    link = ctx.dir / f"timer-{has_timer}"
+    if has_timer and not link.is_symlink():
+        link.symlink_to(DEPLOY / "systemd/quorate-backup.timer")
+    [command] = re.findall(r"^ExecStart=/bin/sh -c '(.*)'$", (DEPLOY / "systemd/quorate-backup.service").read_text(), re.MULTILINE)
+    command = re.sub(r"/etc/systemd/\S+\.timer", str(link), command).replace("$$", "$").replace("%%", "%")
+    settings = {"STATE_DIRECTORY": str(directory), "KEEP": "3", "EVERY": "10s", "ETCDCTL_ENDPOINTS": member.url}
+    return ctx.run("sh", "-c", command, env=shell_settings(ctx) | settings, timeout=PATIENCE).returncode
+
+
+def without_service(ctx, *flags):
+    """A member whose discovery service has gone."""
+    fleet = Fleet(ctx, size=1)
+    member = fleet.join()
+    member.stop()
+    fleet.service.kill()
+    member.argv += [flag.format(peer=f"127.0.0.1:{member.peer_port}") for flag in flags]
+    ctx.wait_healthy([member.start()])
+    wait_for(lambda: "cannot register the present members" in member.output(), "the member misses the service")
+    return member
+
+
+@check("alerts-lasting-trouble", timeout=400, slow=True)
+def lasting_trouble(ctx):
+    """With their delays, the rules report failing v3 calls, stale DNS, missing backups and a lost discovery service.
+
+    They ignore what only looks alike: mistakes of clients, a single backup, and a service that was retired."""
+    fleet = Fleet(ctx, size=1)
+    single, retired, members = fleet.join(), without_service(ctx, "-peers", "{peer}"), ctx.static_cluster()
+    prometheus = Prometheus(ctx, scaled_rules(), [single, retired, *members])
+    (backups := ctx.dir / "backups").mkdir()
+    expect_equal(run_backup_unit(ctx, single, backups, has_timer=False), 0, "the exit code of a backup without the timer")
+    expect_equal(metric(single.url, "quorate_backup_due_timestamp_seconds"), None, "the time of the next backup")
+
+    lock = {"name": gateway.b64("lock")}
+    for lease in (1, 2):
+        gateway.call(single, "lease/grant", {"ID": lease, "TTL": 600})
+    gateway.call(single, "lock/lock", lock | {"lease": 1})
+    unknown_lease = functools.partial(gateway.attempt, single, "lease/revoke", {"ID": 3})
+    busy_lock = functools.partial(gateway.attempt, single, "lock/lock", lock | {"lease": 2}, timeout=0.3)
+    with repeating(0.5, unknown_lease, busy_lock):
+        deadline = time.monotonic() + 14 * MINUTE
+        while time.monotonic() < deadline:
+            expect_equal(run_backup_unit(ctx, single, backups, has_timer=True), 0, "the exit code of a scheduled backup")
+            time.sleep(3)
+    prometheus.expect_never_fired("working clusters")
+
+    # Each pause of the leader is an election without a closed port.
+    for _ in range(5):
+        leader = ctx.leader(members)
+        leader.pause()
+        ctx.leader([member for member in members if member is not leader], PATIENCE)
+        leader.resume()
+        ctx.wait_healthy(members)
+    prometheus.expect_alert("QuorateFrequentElections")
+
+    prometheus.set_targets([dns := dns_target(ctx, members[0])], "quorate-dns")
+    wait_for(lambda: prometheus.query("quorate_dns_stale == 0"), "the DNS server is current")
+    for process in (*members[1:], fleet.service):
+        process.kill()
+    expect_equal(run_backup_unit(ctx, single, "/proc", has_timer=True), 1, "the exit code of a backup that cannot be written")
+    single.stop()
+    single.start()
+    newcomer = fleet.create().start()
+    with repeating(2, lambda: ctx.run(ctx.programs["quorate"], "ctl", *endpoints(members[:1]), "--command-timeout=1s", "put", "k", "v")):
+        prometheus.expect_alert("QuorateRequestsFail", members[0], PATIENCE)
+    prometheus.expect_alert("QuorateDnsStale", dns)
+    prometheus.expect_alert("QuorateBackupOverdue")
+    prometheus.expect_alert("QuorateDiscoveryFails")
+
+    # Both remedies work: -peers for the new machine, and a new service for the alert.
+    ctx.expect_refusal(newcomer, "no answer from .* set -peers to the peer address of a member", PATIENCE, one_line=False)
+    newcomer.argv += ["-peers", f"127.0.0.1:{single.peer_port}"]
+    ctx.wait_healthy([newcomer.start()], PATIENCE)
+    wipe(fleet.service).start()
+
+    def still_fires():
+        expect_equal(run_backup_unit(ctx, single, backups, has_timer=True), 0, "the exit code of a scheduled backup")
+        return {"QuorateDiscoveryFails", "QuorateBackupOverdue"} & {name for name, _ in prometheus.firing()}
+
+    eventually(lambda: not still_fires(), PATIENCE, "the alerts end", interval=2)

@@ -3,9 +3,14 @@
 import glob
 import json
 import os
+import re
+import time
 
 from support.checking import check, eventually, expect, expect_equal
 from support.cluster import request
+from support.edition import READY, launchers, wait_for_line
+from support.fleet import Fleet, wait_for_log
+from support.operating import PATIENCE
 
 
 @check("logs")
@@ -56,6 +61,53 @@ def logs(ctx):
     expect_equal({document["level"] for document in documents}, {"info"}, "levels")
     expect("name" in documents[0] and "version" in documents[0], f"the first document: {documents[0]}")
     expect_equal(request("GET", level).status, 405, "the level can only be set")
+
+
+@check("logs-ready")
+def ready(ctx):
+    """A start says once that it is ready. Only the edition adds the other phrases of etcd."""
+    phrases = ["serving client traffic", "established TCP streaming connection"]
+    for program, expected in ((None, []), (launchers(ctx) / "etcd", phrases)):
+        member = ctx.static_cluster(size=2, program=program)[0]
+        for words in (READY, "connected to peer", *expected):
+            wait_for_line(member, words)
+        expect_equal([words for words in phrases if words in member.output()], expected, "the phrases of etcd")
+        expect_equal(len([line for line in member.output().splitlines() if re.search(r"\bready\b", line)]), 1, "lines that say ready")
+
+
+@check("logs-stopping-peer")
+def stopping_peer(ctx):
+    """The orderly stop of another member is no warning. Its crash is one, and so is a wrong process at its address."""
+    # With the default timeouts, a busy machine causes warnings of its own.
+    fleet = Fleet(ctx, flags=("-election-timeout", 4000, "-heartbeat-interval", 400), vote_delay=None)
+    fleet.found(3)
+
+    def warnings_about(machine):
+        """Stops a machine, and returns what the others then warn of. A busy machine has a slow disk."""
+        others = [(other, len(other.output())) for other in fleet.running if other is not machine]
+        fleet.switch_off(machine, kills=False)
+        # The others try to connect at least once a second.
+        time.sleep(2)
+        ctx.wait_healthy([machine.start()], PATIENCE)
+        lines = [line for other, known in others for line in other.output()[known:].splitlines()]
+        expect(any("a peer has shut down" in line for line in lines), f"no notice of the stop: {lines}")
+        return [line for line in lines if "WARN" in line and "disk" not in line]
+
+    expect_equal(warnings_about(fleet.leader()), [], "the warnings after a stop of the leader")
+    leader = fleet.leader()
+    follower = next(machine for machine in fleet.running if machine is not leader)
+    expect_equal(warnings_about(follower), [], "the warnings after a stop of a follower")
+    fleet.join()
+    expect_equal(warnings_about(fleet.leader()), [], "the warnings after a stop of the leader, with a standby")
+
+    leader = fleet.leader()
+    follower = next(machine for machine in fleet.voters() if machine is not leader)
+    follower.stop()
+    ctx.member("stranger", *ctx.urls(), ports=(follower.client_port, follower.peer_port)).start()
+    eventually(lambda: re.search("WARN.*this is the address of member", leader.output()), PATIENCE, "a warning about the stranger")
+    leader.kill()
+    for text in ("lost the connection to a peer", "there is no leader any more"):
+        wait_for_log(fleet.running, text)
 
 
 @check("logs-wrong-clock")

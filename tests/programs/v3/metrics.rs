@@ -23,7 +23,7 @@ fn row(family: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_lists_all_metrics() {
-    // Some metrics need a peer, a leader, a certificate, a limit or an earlier request.
+    // Some metrics need a peer, a leader, a certificate, a limit, a backup or an earlier request.
     let dir = tempfile::tempdir().unwrap();
     Authority::new(dir.path(), "ca").issue("member", 1, &["127.0.0.1"]);
     let cluster = Cluster::start_with(2, |config| {
@@ -36,6 +36,7 @@ async fn the_page_lists_all_metrics() {
     let mut http = Connection::new(([127, 0, 0, 1], port).into());
     connect(&cluster, 0).await.put("/k", "v").await;
     http.get("/version").unwrap();
+    assert_eq!(http.request(&Request::new("PUT", "/v2/backup?every=60")).unwrap().status, 200);
     let user = serde_json::json!({"name": "u", "options": {"no_password": true}});
     http.request(&Request::new("POST", "/v3/auth/user/add").json(&user)).unwrap();
     for limit in ["prefix=/k&bytes=100&keys=1", "user=u&rate=1"] {

@@ -214,7 +214,7 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/v2/stats/self" => get(Route::StatsSelf),
         b"/v2/stats/leader" => get(Route::StatsLeader),
         b"/v2/status" => get(Route::MemberStatus),
-        b"/v2/backup" => get(Route::Backup),
+        b"/v2/backup" => allow(method, "GET,PUT").map(|()| Route::Backup),
         b"/v2/archive" => get(Route::Archive),
         b"/v2/undo" => allow(method, "GET,POST").map(|()| Route::Undo),
         b"/v2/healing" => allow(method, "GET,PUT").map(|()| Route::Healing),

@@ -121,6 +121,8 @@ pub(crate) struct Counters {
     /// Requests that are not for keys, by route and status.
     routes: Labeled<(&'static str, u16), AtomicU64>,
     pub(crate) calls: CallCounters,
+    /// When the next scheduled backup is due, in seconds since 1970. It is 0 until a backup has reported its schedule.
+    pub(crate) backup_due: AtomicU64,
     stale_reads: AtomicU64,
     watches: AtomicU64,
     watchers: AtomicU64,
