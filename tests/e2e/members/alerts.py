@@ -16,13 +16,15 @@ from support.disks import FaultyDisk
 from support.fleet import Fleet, wait_for, wipe
 from support.keep_alives import Leases
 from support.operating import PATIENCE, Archiver, endpoints, metric, quorate, shell_settings
-from support.prometheus import DEPLOY, MINUTE, RULES, Prometheus, scaled_rules
+from support.prometheus import DEPLOY, RULES, Prometheus, scaled_rules
 from support.service_lookups import Server
 from support.steady_load import repeating
 from support.threads import frozen_core
 
 # Replaces the ranges of the rules, which are minutes or hours.
 RANGE = "20s"
+# In seconds: what a minute of the rules lasts where they keep their delays.
+MINUTE = 4
 
 
 def rules():
@@ -263,7 +265,7 @@ def lasting_trouble(ctx):
     They ignore what only looks alike: mistakes of clients, a single backup, and a service that was retired."""
     fleet = Fleet(ctx, size=1)
     single, retired, members = fleet.join(), without_service(ctx, "-peers", "{peer}"), ctx.static_cluster()
-    prometheus = Prometheus(ctx, scaled_rules(), [single, retired, *members])
+    prometheus = Prometheus(ctx, scaled_rules(MINUTE), [single, retired, *members])
     (backups := ctx.dir / "backups").mkdir()
     expect_equal(run_backup_unit(ctx, single, backups, has_timer=False), 0, "the exit code of a backup without the timer")
     expect_equal(metric(single.url, "quorate_backup_due_timestamp_seconds"), None, "the time of the next backup")

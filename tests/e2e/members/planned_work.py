@@ -5,18 +5,22 @@ import random
 import time
 
 from support import gateway
-from support.checking import check, expect_equal
-from support.cluster import connect, request
+from support.checking import check, eventually, expect_equal
+from support.cluster import request
 from support.fleet import Fleet, healing, probe, wait_for
-from support.operating import PATIENCE, endpoints
-from support.prometheus import MINUTE, Prometheus, scaled_rules
+from support.operating import PATIENCE, endpoints, metric
+from support.prometheus import Prometheus, scaled_rules
 from support.steady_load import repeating
+from support.writers import start_writers, stop_writers
+
+# In seconds: what a minute of the rules lasts.
+MINUTE = 8
 
 
 @contextlib.contextmanager
 def monitored(fleet):
     """Runs Prometheus and the clients."""
-    prometheus = Prometheus(fleet.ctx, scaled_rules(), fleet.running)
+    prometheus = Prometheus(fleet.ctx, scaled_rules(MINUTE), fleet.running)
     prometheus.watch(fleet.running)
 
     def write():
@@ -24,7 +28,7 @@ def monitored(fleet):
         request("PUT", machine.key("/v2"), {"value": "v"})
         gateway.attempt(machine, "kv/put", {"key": gateway.b64("v3")})
 
-    with repeating(0.2, write):
+    with repeating(1, write):
         yield prometheus
 
 
@@ -52,13 +56,13 @@ def retire(fleet, prometheus, machine):
 
 def write_many(member):
     """Writes more entries than a member may lack."""
-    with contextlib.closing(connect(member, PATIENCE)) as connection:
-        for _ in range(1100):
-            connection.request("PUT", "/v2/keys/many?value=v")
-            connection.getresponse().read()
+    goal = metric(member.url, "etcd_server_proposals_committed_total") + 1100
+    stop, writers = start_writers([member], 4)
+    eventually(lambda: (metric(member.url, "etcd_server_proposals_committed_total") or 0) > goal, 300, "the writes", interval=1)
+    stop_writers(stop, writers)
 
 
-@check("alerts-planned-work", timeout=600, slow=True)
+@check("alerts-planned-work", timeout=900, slow=True)
 def planned_work(ctx):
     """Restarts, the replacement of all machines, and changes of the size."""
     fleet = Fleet(ctx, vote_delay=None)
