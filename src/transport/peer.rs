@@ -191,10 +191,9 @@ impl Peer {
                 backoff = self.shared.config.backoff_min;
             }
             if end.accepted.is_some() {
-                if !self.verifier.addresses.borrow().listed.contains(&url) {
-                    // The peer may be back at its listed address.
-                    attempt = 0;
-                }
+                // The listed URLs come first. After another one, the peer may be back at those.
+                let listed = &self.verifier.addresses.borrow().listed;
+                attempt = listed.iter().position(|listed| *listed == url).unwrap_or(0);
             } else {
                 attempt = attempt.wrapping_add(1);
                 // Pause only after all URLs have failed.

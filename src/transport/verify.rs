@@ -270,6 +270,10 @@ impl Verifier {
             }
             sleep(LISTED_ADDRESS_INTERVAL).await;
             let Addresses { listed, moved_to, .. } = addresses.borrow().clone();
+            if listed.iter().any(|listed| listed == url) {
+                // The cluster has stored the move meanwhile.
+                continue;
+            }
             if self.ask(&listed, false).await.is_ok() {
                 return;
             }
