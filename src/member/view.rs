@@ -96,8 +96,8 @@ pub struct Summary {
     pub newest_version: u32,
     /// Whether the cluster is new, and has not chosen its command version yet.
     pub is_founding: bool,
-    /// Whether the cluster has a single member, and has removed none.
-    pub was_always_alone: bool,
+    /// Whether the cluster has a single member, and has left none behind in a recovery.
+    pub is_alone_by_choice: bool,
     /// The settings of self-healing; `None` if nobody has set them. See [`Self::healing_settings`].
     pub healing: Option<Healing>,
     /// The revision before and after the last recovery.
@@ -140,7 +140,7 @@ impl Summary {
             newest_version: 1,
             member_infos: Arc::default(),
             is_founding: false,
-            was_always_alone: false,
+            is_alone_by_choice: false,
             healing: None,
             skipped: (0, 0),
         }

@@ -33,18 +33,37 @@ fn source_for(target: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// The [`lasting`] address of this machine on the route to a target.
-pub(crate) fn address_towards(target: SocketAddr) -> io::Result<IpAddr> {
-    source_for(target).map(lasting)
+/// The address of this machine on the route to a target. It is the `kept` one, if that serves as well.
+///
+/// A temporary or floating IPv6 address is replaced by one that stays, on the same interface and in the same network. The
+/// kernel prefers the newest address. For IPv4, it takes the first one.
+pub(crate) fn address_towards(target: SocketAddr, kept: Option<IpAddr>) -> io::Result<IpAddr> {
+    let mut source = source_for(target)?;
+    if source == target.ip() && !source.is_loopback() {
+        // Each machine may have this address, as with kube-proxy's IPVS. The route to a neighbour shows the machine's own.
+        source = neighbours(source)
+            .filter(|ip| !has_address(*ip))
+            .find_map(|ip| source_for((ip, PORT).into()).ok())
+            .unwrap_or(source);
+    }
+    Ok(if source.is_ipv4() { source } else { lasting_in(&ipv6_table(), source, kept) })
 }
 
-/// Replaces a temporary or floating IPv6 address by one that stays, on the same interface and in the same network. The
-/// kernel prefers the newest address. For IPv4, it takes the first one.
-pub(crate) fn lasting(ip: IpAddr) -> IpAddr {
-    if ip.is_ipv4() {
-        return ip;
-    }
-    lasting_in(&std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default(), ip)
+/// The other addresses of the same /24 or /120, beginning with those of the smallest network.
+fn neighbours(ip: IpAddr) -> impl Iterator<Item = IpAddr> {
+    (1..=u8::MAX).map(move |bits| match ip {
+        IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(bits)).into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() ^ u128::from(bits)).into(),
+    })
+}
+
+/// Returns an address that was chosen earlier, or its replacement if it is a temporary one.
+pub(crate) fn unless_temporary(ip: IpAddr) -> IpAddr {
+    lasting_in(&ipv6_table(), ip, Some(ip))
+}
+
+fn ipv6_table() -> String {
+    std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default()
 }
 
 /// A line of `/proc/net/if_inet6`.
@@ -63,22 +82,28 @@ impl Assigned {
         Some(Self { network, interface: interface as u32, flags: flags as u32 })
     }
 
-    /// Lower is better. keepalived adds its addresses without a check for duplicates, and often without a network.
-    fn rank(&self) -> [bool; 3] {
+    /// Lower is better. keepalived adds its addresses without a check for duplicates, and often without a network. But
+    /// DHCPv6 gives no network either, so these signs never count against the `kept` address.
+    fn rank(&self, kept: Option<IpAddr>) -> [bool; 4] {
         let has = |flags| self.flags & flags != 0;
         [
             has(TEMPORARY | DUPLICATE | DEPRECATED),
+            kept != Some(self.network.addr()),
             has(WITHOUT_DUPLICATE_CHECK),
             self.network.prefix_len() == 128,
         ]
     }
 }
 
-fn lasting_in(table: &str, ip: IpAddr) -> IpAddr {
+fn lasting_in(table: &str, ip: IpAddr, kept: Option<IpAddr>) -> IpAddr {
     let all: Vec<Assigned> = table.lines().filter_map(Assigned::parse).collect();
     let Some(own) = all.iter().find(|it| it.network.addr() == ip) else { return ip };
-    let neighbours = all.iter().filter(|it| it.interface == own.interface && it.network.contains(&ip));
-    neighbours.min_by_key(|it| (it.rank(), it.network.addr() != ip)).map_or(ip, |best| best.network.addr())
+    let is_kept = |it: &Assigned| kept == Some(it.network.addr()) && are_neighbours(ip, it.network.addr());
+    let candidates =
+        all.iter().filter(|it| it.interface == own.interface && (it.network.contains(&ip) || is_kept(it)));
+    candidates
+        .min_by_key(|it| (it.rank(kept), it.network.addr() != ip))
+        .map_or(ip, |best| best.network.addr())
 }
 
 /// Whether hosts on the internet may be able to reach an address.
@@ -125,7 +150,19 @@ mod tests {
             ("fd01::7e", "fd01::7e"),
             ("fd02::1", "fd02::1"),
         ] {
-            assert_eq!(lasting_in(&table, source.parse().unwrap()).to_string(), expected, "{source}");
+            assert_eq!(lasting_in(&table, source.parse().unwrap(), None).to_string(), expected, "{source}");
+        }
+        for (source, kept, expected) in [
+            ("fd00::f1", "fd00::f1", "fd00::f1"),
+            ("fd00::2", "fd00::f1", "fd00::f1"),
+            ("fd00::7e", "fd00::2", "fd00::2"),
+            ("fd00::7e", "fd00::7e", "fd00::1"),
+            ("fd00::2", "fd00::3", "fd00::2"),
+            ("fd00::2", "fd00::99", "fd00::2"),
+            ("fd01::7e", "fd00::1", "fd01::7e"),
+        ] {
+            let chosen = lasting_in(&table, source.parse().unwrap(), kept.parse().ok());
+            assert_eq!(chosen.to_string(), expected, "{source} instead of {kept}");
         }
     }
 

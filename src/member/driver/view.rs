@@ -23,7 +23,7 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
         newest_version: state.members.values().map(|info| info.command_version).max().unwrap_or(0).max(1),
         member_infos: Arc::clone(&state.members),
         is_founding: state.enabled_version == 0,
-        was_always_alone: state.was_always_alone(),
+        is_alone_by_choice: state.is_alone_by_choice(),
         healing: state.healing,
         skipped: state.skipped,
         ..summary

@@ -59,7 +59,7 @@ impl AddressWatch {
             }
             // The only member reaches its cluster with any address, so its last start proves nothing. But the
             // survivor of a recovery must stay where the lost members look for it.
-            if choice.has_worked() && member.is_some_and(|member| member.summary().was_always_alone) {
+            if choice.has_worked() && member.is_some_and(|member| member.summary().is_alone_by_choice) {
                 *choice = AddressChoice::new(self.machine.now(), current, false);
             }
             let forwards = self.machine.lock().route().is_some_and(|route| route.path.is_usable());
@@ -133,7 +133,7 @@ async fn survey(
     needs_proof: bool,
 ) -> (Vec<String>, Vec<Path<IpAddr>>) {
     let targets = members.into_iter().map(|it| (it, true)).chain(services.into_iter().map(|it| (it, false)));
-    let routes = join_all(targets.map(|(target, is_member)| routes_to(target, is_member))).await;
+    let routes = join_all(targets.map(|(target, is_member)| routes_to(target, is_member, current))).await;
     let mut routes: Vec<Route> =
         routes.into_iter().flatten().filter(|route| config.may_choose(route.source)).collect();
     routes.sort_by_key(|route| (!route.is_member, route.target.is_ipv6()));
@@ -162,11 +162,17 @@ struct Route {
     is_member: bool,
 }
 
-async fn routes_to((host, port): Target, is_member: bool) -> Vec<Route> {
+async fn routes_to((host, port): Target, is_member: bool, current: IpAddr) -> Vec<Route> {
     let targets = resolver::resolve(&host, port, LOOKUP_PATIENCE).await.unwrap_or_default();
     // The lists of members also have the present and earlier addresses of this machine.
     let others = targets.into_iter().filter(|target| !(is_member && has_address(target.ip())));
-    let route =
-        |target| Some(Route { host: host.clone(), target, source: address_towards(target).ok()?, is_member });
+    let route = |target| {
+        Some(Route {
+            host: host.clone(),
+            target,
+            source: address_towards(target, Some(current)).ok()?,
+            is_member,
+        })
+    };
     others.filter_map(route).collect()
 }

@@ -372,9 +372,10 @@ impl State {
         self.members.values().map(|info| info.command_version).min().unwrap_or(0).max(1)
     }
 
-    /// Whether this cluster has a single member, and has removed none, not even by a recovery.
-    pub fn was_always_alone(&self) -> bool {
-        self.members.len() == 1 && self.removed.is_empty()
+    /// Whether this cluster has a single member, and has left none behind in a recovery. Such members may still look for it.
+    pub fn is_alone_by_choice(&self) -> bool {
+        let has_left_behind = !self.removed.is_empty() && self.foundings.iter().any(|it| it.is_recovery);
+        self.members.len() == 1 && !has_left_behind
     }
 
     /// Whether no client has ever stored a key, a lease, a user or a limit.

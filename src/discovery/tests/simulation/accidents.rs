@@ -145,7 +145,7 @@ impl World {
         };
         let (now, host, is_online) = (Duration::from_millis(self.now), &self.hosts[at], self.is_online(at));
         if choice.has_worked()
-            && host.member.as_ref().is_some_and(|member| member.replica.state().was_always_alone())
+            && host.member.as_ref().is_some_and(|member| member.replica.state().is_alone_by_choice())
         {
             choice = AddressChoice::new(now, host.advertised, false);
         }

@@ -3,7 +3,7 @@
 
 use crate::discovery;
 use crate::member::notes;
-use crate::net::local_addresses::{address_towards, has_address, lasting};
+use crate::net::local_addresses::{address_towards, has_address, unless_temporary};
 use crate::net::resolver::look_up;
 use crate::server::config::peer_address::AddressSource;
 use crate::server::config::{Config, HttpUrl, InitialMember};
@@ -31,7 +31,8 @@ pub(super) fn find(
         return Ok(of_entry(member));
     }
     // The machine may lack that address, because its network is not up yet.
-    if let Some(ip) = last.and_then(|url| url.ip()).map(lasting).filter(|ip| config.may_choose(*ip)) {
+    if let Some(ip) = last.and_then(|url| url.ip()).map(unless_temporary).filter(|ip| config.may_choose(*ip))
+    {
         return Ok((with_ip(ip), AddressSource::LastStart));
     }
 
@@ -86,7 +87,8 @@ fn by_route(config: &Config) -> Result<(IpAddr, String), String> {
         let mut targets = look_up(&host, port).map_err(&mut explain).unwrap_or_default();
         // All machines should choose the same family.
         targets.sort_by_key(SocketAddr::is_ipv6);
-        for ip in targets.into_iter().filter_map(|target| address_towards(target).map_err(&mut explain).ok())
+        for ip in
+            targets.into_iter().filter_map(|target| address_towards(target, None).map_err(&mut explain).ok())
         {
             if config.may_choose(ip) {
                 return Ok((ip, host.clone()));

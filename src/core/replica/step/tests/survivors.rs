@@ -516,9 +516,11 @@ fn an_abandoned_member_without_entries_trusts_only_the_listed_address_of_the_rec
 }
 
 #[test]
-fn a_survivor_was_not_always_alone() {
-    let lone = super::net::founding_state(1..=1);
-    assert!(lone.was_always_alone());
-    assert!(!state_at(10).was_always_alone());
-    assert!(!survivor(1, true).state().was_always_alone());
+fn a_survivor_is_not_alone_by_choice() {
+    let mut lone = super::net::founding_state(1..=1);
+    assert!(lone.is_alone_by_choice());
+    std::sync::Arc::make_mut(&mut lone.removed).insert(2);
+    assert!(lone.is_alone_by_choice());
+    assert!(!state_at(10).is_alone_by_choice());
+    assert!(!survivor(1, true).state().is_alone_by_choice());
 }
