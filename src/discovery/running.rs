@@ -86,20 +86,25 @@ pub(crate) enum Unregistered {
     Unanswered(String),
 }
 
-/// Lets a token lead to the members of a cluster.
+/// Lets a token lead to the members of a cluster. `on_replaced` gets the addresses that the token had until now.
 pub(crate) async fn register_cluster(
     service: &DiscoveryService,
     cluster_id: ClusterId,
     cluster: RunningCluster<'_>,
+    on_replaced: impl FnOnce(Vec<String>),
 ) -> Result<(), Unregistered> {
     let (id, value) = (cluster.id, registration_value(CLUSTER_NAME, cluster.peer_urls));
     let mut is_refused = false;
     let requests = async {
         let mut service = impatient(service)?;
-        match read(&mut service, cluster_id, Audience::Operator).await?.claim(id, cluster.peer_urls) {
+        let token = read(&mut service, cluster_id, Audience::Operator).await?;
+        match token.claim(id, cluster.peer_urls) {
             Claim::Holds => return Ok(true),
             Claim::Lost => return Ok(false),
-            Claim::Update => return service.update(id, &value).await.map(|()| true),
+            Claim::Update => {
+                on_replaced(token.urls_of(id));
+                return service.update(id, &value).await.map(|()| true);
+            }
             Claim::Register => _ = service.register(id, &value).await?,
             Claim::Restore => {
                 // A request that the service does not understand is repeated until the time is up.

@@ -22,11 +22,13 @@ pub enum StopCause {
     LostData,
     /// A thread has panicked or is stuck, or an invariant was broken. Restarting the process may help.
     Internal,
-    /// Another process runs this member, with a copy of its directory. Start this one only with an empty directory.
+    /// Another process runs this member, with a copy of its directory. Either directory may be the newer one.
     Copied,
     /// An operator has [recovered](crate::Server::recover) the cluster from another member. If the cluster heals
     /// itself, start this member again: it then moves its data aside, and joins.
     Superseded,
+    /// [`Config::restore`](crate::Config::restore()) is set, but the member belongs to a cluster that began empty, and still is.
+    NotRestored,
 }
 
 impl ServerError {

@@ -156,9 +156,10 @@ impl StartError {
             Self::Refused(reason) => format!("the running cluster refuses this machine: {reason}"),
             Self::Replaced { id } => crate::member::peers::participation::replaced_message(*id, audience),
             Self::Copied { id, url } => format!(
-                "member {id:x} already runs at {url}, with a copy of this data directory, and both would vote. Empty the \
-                 data directory of this machine. It then joins with its token if the cluster heals itself, and otherwise \
-                 after {}. To move the member here instead, stop the other process first",
+                "member {id:x} already runs at {url}, with a copy of this data directory, and both would vote. This directory \
+                 may be the newer one, so keep it. To continue with it, stop the other process for good, and start this one \
+                 again. To continue with the other, move this directory aside, and start with an empty one. This machine then \
+                 joins with its token if the cluster heals itself, and otherwise after {}",
                 audience.add_member()
             ),
             Self::OtherCluster(reason) => reason.clone(),

@@ -2,8 +2,8 @@
 
 use super::config::Config;
 use super::error::StartError;
-use super::fleet::addresses::Own;
 use super::fleet::agent::Agent;
+use super::fleet::copies::{self, Own};
 use super::fleet::detour::Detour;
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
@@ -142,7 +142,7 @@ impl Server {
         if launch.is_recovery {
             own_address::note_recovery(&launch.config, &data_dir, &member.identity.peer_urls);
         } else {
-            Box::pin(own_address::check_no_original(&launch.config, &launch.tls, &member)).await?;
+            Box::pin(copies::check_no_original(&launch.config, &launch.tls, &member)).await?;
         }
         if !matches!(checked, Checked::Unanswered(_)) {
             lone::note_settings(&launch.config, &data_dir);
@@ -432,19 +432,27 @@ impl Launch<'_> {
             tasks.spawn_until_stopped(restored::configure(handle.clone(), dir, size, first_settings.take()));
         }
         let (announced, sender) = (self.announced.subscribe(), self.announced.clone());
-        let described =
-            description::keep_described(config.clone(), handle.clone(), first_settings, address, sender);
+        let described = description::keep_described(
+            config.clone(),
+            handle.clone(),
+            first_settings,
+            address,
+            sender,
+            driver.clone(),
+        );
         // The task would contradict a member that says that it stops.
         let described = departing.clone().run_until_cancelled_owned(Box::pin(described));
         tasks.spawn_until_stopped(async move {
             described.await;
         });
+        let (on_replaced, replaced) = watch::channel(Vec::new());
         if let Some(service) = config.discovery_service() {
             tasks.spawn_until_stopped(registration::keep_registered(
                 service,
                 !config.peers.is_empty(),
                 identity.incarnation,
                 handle.clone(),
+                on_replaced,
             ));
         }
 
@@ -462,7 +470,7 @@ impl Launch<'_> {
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
         tasks.close_ports_after_end(handle);
         let (peers, driver, stop) = (peers.clone(), driver.clone(), tasks.stop.subscribe());
-        let own = Own { introduced, is_recovered: *is_recovery };
+        let own = Own { introduced, replaced, is_recovered: *is_recovery };
         tasks.start(addresses::find_members(config.clone(), handle.clone(), peers, driver, own, stop));
         Signals {
             announced,

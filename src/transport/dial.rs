@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::Uri;
-use futures_util::TryFutureExt as _;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt as _, TryFutureExt as _};
 use hyper_util::rt::TokioIo;
 use prost::Message as _;
 use tokio::net::TcpStream;
@@ -117,13 +118,23 @@ pub(super) async fn identify(
         .map_err(|reason| format!("{url}: {reason}"))
 }
 
-/// Returns one of these URLs at which another process proves that it has the key of this member.
+/// Another process that has the key of this member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundCopy {
+    /// Where it answers.
+    pub url: String,
+    /// Whether it has said that it started after this one.
+    pub is_later: bool,
+}
+
+/// Asks at all these URLs at once for a copy of this member, which has run for `running_ns`.
 pub(crate) async fn find_copy(
     own: &PeerIdentity,
+    running_ns: u64,
     config: &TransportConfig,
     urls: &[String],
-) -> Option<String> {
-    let is_copy = async |url: &str| {
+) -> Option<FoundCopy> {
+    let ask = async |url: &String| {
         let channel = dial(url, None, config, Duration::ZERO).await.ok()?;
         let (asker, challenge) = (own.member_id, rand::random::<Challenge>());
         let question = IdentifyRequest {
@@ -139,11 +150,17 @@ pub(crate) async fn find_copy(
             .await
             .ok()?;
         let (identity, incarnation) = check_signatures(asker, &challenge, answer.get_ref()).ok()?;
-        Some(incarnation == own.key.fingerprint() && identity.process != own.process_key.fingerprint())
+        let is_copy =
+            incarnation == own.key.fingerprint() && identity.process != own.process_key.fingerprint();
+        // The other time was read later, so two copies never both take the other for the later one.
+        is_copy
+            .then(|| FoundCopy { url: url.clone(), is_later: (1..running_ns).contains(&identity.running_ns) })
     };
-    for url in urls {
-        if timeout(config.handshake_timeout, Box::pin(is_copy(url))).await == Ok(Some(true)) {
-            return Some(url.clone());
+    let mut answers: FuturesUnordered<_> =
+        urls.iter().map(|url| timeout(config.handshake_timeout, ask(url))).collect();
+    while let Some(answer) = answers.next().await {
+        if let Ok(Some(copy)) = answer {
+            return Some(copy);
         }
     }
     None

@@ -252,6 +252,7 @@ impl peer_server::Peer for Service {
             connection: connection.challenge.to_vec().into(),
             report,
             peer_urls: identity.peer_urls.clone(),
+            running_ns: self.0.shared.nanos(),
         })))
     }
 }

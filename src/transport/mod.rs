@@ -126,6 +126,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub use config::TransportConfig;
+pub use dial::FoundCopy;
 pub(crate) use dial::find_copy;
 pub(crate) use handshake::REMOVED;
 pub use handshake::write as sign_request;
@@ -248,9 +249,10 @@ impl Transport {
         self.0.peers.set_introduced(urls);
     }
 
-    /// Returns the first of `urls` at which another process with the data of this member answers.
-    pub async fn find_copy(&self, urls: &[String]) -> Option<String> {
-        dial::find_copy(&self.0.shared.identity, &self.0.shared.config, urls).await
+    /// Looks for another process with the data of this member.
+    pub async fn find_copy(&self, urls: &[String]) -> Option<FoundCopy> {
+        let shared = &self.0.shared;
+        dial::find_copy(&shared.identity, shared.nanos(), &shared.config, urls).await
     }
 
     /// Asks a peer for its status. Any number of calls causes only a few connections per second.

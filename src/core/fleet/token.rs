@@ -68,6 +68,15 @@ pub enum Claim {
 }
 
 impl Token {
+    /// The URLs at which members of `cluster` may answer.
+    #[must_use]
+    pub fn urls_of(&self, cluster: u64) -> Vec<String> {
+        match self {
+            Self::Owned(owner) if owner.id == cluster => owner.peer_urls(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Compares the token with a cluster and the peer URLs of its members.
     #[must_use]
     pub fn claim(&self, cluster: u64, peer_urls: &[String]) -> Claim {

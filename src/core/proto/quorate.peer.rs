@@ -57,6 +57,9 @@ pub struct Identity {
     /// this answer.
     #[prost(string, repeated, tag = "8")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How long the member has run. Of two copies, the later one stops. 0.10.0 leaves it out.
+    #[prost(uint64, tag = "11")]
+    pub running_ns: u64,
 }
 /// A member's view of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]

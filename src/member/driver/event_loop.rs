@@ -295,7 +295,7 @@ impl Driver {
                 self.checkpoint_plan.on_failed(now);
             }
             DriverInput::Fatal(error) => return Err(ServerError::new(StopCause::Disk, error)),
-            DriverInput::Copied(error) => return Err(ServerError::new(StopCause::Copied, error)),
+            DriverInput::End(error) => return Err(error),
             DriverInput::Stop => return Ok(true),
         }
         Ok(false)

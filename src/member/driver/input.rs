@@ -40,8 +40,8 @@ pub(crate) enum DriverInput {
     CheckpointFailed,
     /// The disk failed: the member must stop.
     Fatal(String),
-    /// Another process runs this member: this one must stop.
-    Copied(String),
+    /// The member must not go on, for example because another process runs it.
+    End(crate::member::ServerError),
     /// The member shuts down.
     Stop,
 }

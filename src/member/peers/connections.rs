@@ -73,8 +73,8 @@ impl Peers {
         }
     }
 
-    /// Returns the URL at which another process with a copy of this data directory answers, if any.
-    pub(crate) async fn find_copy(&self, urls: &[String]) -> Option<String> {
+    /// Looks for another process with a copy of this data directory.
+    pub(crate) async fn find_copy(&self, urls: &[String]) -> Option<crate::transport::FoundCopy> {
         let transport = self.transport.load_full()?;
         transport.find_copy(urls).await
     }

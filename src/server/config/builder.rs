@@ -118,6 +118,7 @@ impl Config {
 
     /// Creates a new cluster with the keys of a [backup](crate::Client::backup). A member that has
     /// data ignores this. One that finds a running cluster joins it if it has a token or a secret, and fails otherwise.
+    /// So the setting can stay. But a member fails if its cluster began without a backup, and has never stored a key.
     ///
     /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()). With a secret, each
     /// of them waits until all have started. With a new

@@ -4,13 +4,12 @@
 //! moved, they need the addresses in `-initial-cluster` or at the discovery service. These are only
 //! hints: each member proves its identity wherever it answers.
 
-use super::own_address::has_one_voter;
+use super::copies::{Own, stop_if_copied};
 use crate::discovery::{self, DiscoveryRequest, DiscoveryService};
 use crate::member::Member;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
-use crate::server::StartError;
 use crate::server::config::Config;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,14 +29,6 @@ pub(crate) fn initial_cluster(
         Some((*id, configured.peer_urls.iter().map(ToString::to_string).collect()))
     };
     members.iter().filter_map(urls).collect()
-}
-
-/// What tells a member where a copy of it may run.
-pub(crate) struct Own {
-    /// The peer URLs that other members list, by member ID.
-    pub introduced: watch::Receiver<BTreeMap<u64, Vec<String>>>,
-    /// This start has made the member a cluster of its own.
-    pub is_recovered: bool,
 }
 
 /// Looks for the other members until this one stops.
@@ -70,40 +61,6 @@ async fn follow_introductions(mut introduced: watch::Receiver<BTreeMap<u64, Vec<
         peers.set_introduced(&introduced.borrow_and_update());
     }
     std::future::pending::<()>().await;
-}
-
-/// Stops this member if another process with a copy of its data directory answers at the address that the
-/// cluster lists. The other members reject this one anyway.
-///
-/// The own state may have an old address, so this looks again whenever another member has `introduced` one.
-async fn stop_if_copied(
-    handle: &Handle,
-    peers: &Peers,
-    driver: &mpsc::Sender<DriverInput>,
-    Own { mut introduced, is_recovered }: Own,
-    config: &Config,
-) {
-    let (id, summary) = (handle.status().id, handle.summary());
-    let own = summary.member_infos.get(&id).filter(|_| !is_recovered);
-    let mut urls = own.map_or_default(|own| own.peer_urls.clone());
-    // Nobody refuses a copy of the only voter. Its original may only have been cut off at this start.
-    let is_voter = own.is_some_and(|own| !own.standby);
-    let keeps_asking = is_voter && has_one_voter(&summary) && urls != config.own_peer_urls();
-    loop {
-        if let Some(url) = peers.find_copy(&urls).await {
-            let _ = driver
-                .send(DriverInput::Copied(StartError::Copied { id, url }.message(config.audience)))
-                .await;
-        }
-        if keeps_asking {
-            sleep(DISCOVERY_INTERVAL).await;
-            continue;
-        }
-        if introduced.changed().await.is_err() {
-            return std::future::pending().await;
-        }
-        urls = introduced.borrow_and_update().get(&id).cloned().unwrap_or_default();
-    }
 }
 
 /// While there is no leader, exchanges addresses with the other members at the discovery service.

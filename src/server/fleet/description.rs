@@ -1,11 +1,13 @@
 //! Keeps the entry of this member in the list of its cluster right.
 
 use super::own_address::OwnAddress;
+use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::replica::{HealingSettings, MemberChange};
 use crate::server::config::Config;
+use crate::server::start::ignored_backup;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 /// How often a member compares its entry with its settings.
@@ -22,9 +24,11 @@ pub(crate) async fn keep_described(
     first: Option<HealingSettings>,
     address: OwnAddress,
     announced: watch::Sender<bool>,
+    driver: mpsc::Sender<DriverInput>,
 ) {
     let announce = || handle.announce(config.name.clone(), config.announced_client_urls());
     announce().await;
+    ignored_backup::check_cluster(&config, &handle, &driver).await;
     address.update_if_alone(&handle).await;
     let (id, description) = (handle.status().id, config.description());
     loop {

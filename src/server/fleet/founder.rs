@@ -1,7 +1,8 @@
 //! What a machine of a list says about itself while it has no cluster.
 //!
 //! The text has its peer URLs, one on each line, because a name may lead to another machine for a while. Two more
-//! lines have hashes of its list and of its token, because other settings would found another cluster.
+//! lines have hashes of its list and of its token, because other settings would found another cluster. So would a
+//! backup, for which there is a last line.
 
 use crate::frontend::check_peer_urls;
 use crate::member::ids;
@@ -9,6 +10,8 @@ use crate::replica::State;
 use crate::server::config::Config;
 use crate::text::setting::{Audience, Setting};
 use xxhash_rust::xxh3::xxh3_64;
+
+const RESTORES: &str = "restores";
 
 /// The settings of this machine that decide which cluster it founds.
 #[derive(Clone, Debug)]
@@ -18,6 +21,7 @@ pub(crate) struct Founder {
     list_hash: u64,
     /// Follows from the URLs of the list and from the token.
     cluster_id: u64,
+    restores: bool,
     audience: Audience,
 }
 
@@ -34,6 +38,7 @@ impl Founder {
             peer_urls: config.own_peer_urls(),
             list_hash: xxh3_64(pairs.join(",").as_bytes()),
             cluster_id: ids::cluster_id(&members),
+            restores: config.restore.is_some(),
             audience: config.audience,
         }
     }
@@ -42,14 +47,20 @@ impl Founder {
     ///
     /// A restored member has another cluster id. One that has taken over from an etcd has the same, but also keys.
     pub(crate) fn of_member(config: &Config, state: &State) -> Option<Self> {
-        let founder = Self::new(config);
+        let founder = Self { restores: false, ..Self::new(config) };
         let is_empty = state.store.index() == 0 && state.store.flat_count() == 0 && !state.auth.enabled;
         let may_found = config.has_list_for_token() && !config.joins_listed_members();
         (may_found && is_empty && state.cluster_id == founder.cluster_id).then_some(founder)
     }
 
     pub(super) fn text(&self) -> String {
-        format!("{}\nlist {:x}\ncluster {:x}", self.peer_urls.join("\n"), self.list_hash, self.cluster_id)
+        let text = format!(
+            "{}\nlist {:x}\ncluster {:x}",
+            self.peer_urls.join("\n"),
+            self.list_hash,
+            self.cluster_id
+        );
+        if self.restores { format!("{text}\n{RESTORES}") } else { text }
     }
 
     /// What a leader says about itself when it calls the machines of its list.
@@ -75,6 +86,9 @@ impl Founder {
             Setting::InitialCluster
         } else if lacks(&format!("cluster {:x}", self.cluster_id)) {
             Setting::InitialClusterToken
+        } else if lacks(RESTORES) == self.restores {
+            let (has, lacks) = if self.restores { ("this machine", "it") } else { ("it", "this machine") };
+            return Err(format!("{has} has `Config::restore`, and {lacks} needs the same backup"));
         } else {
             return Ok(());
         };

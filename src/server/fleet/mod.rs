@@ -13,6 +13,7 @@
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
 //! | `address_watch` | checks and corrects the address of `-peer-addr auto` |
 //! | `own_address` | updates the listed address of the only voter |
+//! | `copies` | stops one of two processes with copies of one data directory |
 //! | `restored` | lets a cluster heal itself that was restored, or has taken an unused token |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 
@@ -21,6 +22,7 @@ pub(super) mod addresses;
 pub(super) mod agent;
 mod client;
 mod client_ports;
+pub(super) mod copies;
 pub(super) mod departure;
 pub(super) mod description;
 pub(super) mod detour;

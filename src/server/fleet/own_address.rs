@@ -1,18 +1,10 @@
-//! Updates the listed address of a member that has moved, if it is the only voter and no copy.
+//! Updates the listed address of a member that has moved, if it is the only voter.
 
-use crate::fleet::urls_of_original;
 use crate::member::handle::Handle;
 use crate::member::{Summary, notes};
-use crate::net::local_addresses::has_address;
 use crate::replica::MemberChange;
-use crate::server::StartError;
-use crate::server::config::{Config, HttpUrl};
-use crate::server::port_settings::transport_config;
-use crate::server::start::member::RecoveredMember;
-use crate::server::tls::TlsPorts;
-use crate::server::wiring::peer_identity;
+use crate::server::config::Config;
 use crate::storage::DataDir;
-use crate::transport::find_copy;
 use std::sync::{Arc, Weak};
 
 /// The peer URLs in the settings of this start.
@@ -73,37 +65,12 @@ impl OwnAddress {
 }
 
 /// Records the address of a recovered member before it serves. It may be a copy whose original still runs, and
-/// [`check_no_original`] must not ask at that address if the next start comes before the move is finished.
+/// [`check_no_original`](super::copies::check_no_original) must not ask at that address if the next start comes before the move is finished.
 pub(crate) fn note_recovery(config: &Config, dir: &Arc<DataDir>, first_urls: &[String]) {
     let address = OwnAddress::new(config, dir, first_urls);
     if address.has_changed {
         address.begin_move();
         notes::save_last_peer_urls(dir, &address.present);
-    }
-}
-
-/// Fails if the only voter still answers at its earlier address. A copy of it would have a quorum too, so this runs before
-/// the member serves.
-pub(crate) async fn check_no_original(
-    config: &Config,
-    tls: &TlsPorts,
-    member: &RecoveredMember,
-) -> Result<(), StartError> {
-    let RecoveredMember { identity, recovered, .. } = member;
-    let earlier = notes::last_peer_urls(&config.data_dir()).unwrap_or_else(|| identity.peer_urls.clone());
-    // Behind NAT, the machine never has its address.
-    let ip_of = |url: &str| url.parse::<HttpUrl>().ok()?.ip().filter(|_| config.listens_on_peer_addr);
-    let lacks = |url: &str| ip_of(url).is_some_and(|ip| !has_address(ip));
-    let urls = urls_of_original(
-        identity.member_id,
-        &recovered.state.membership.voters,
-        &config.own_peer_urls(),
-        &earlier,
-        lacks,
-    );
-    match find_copy(&peer_identity(config, identity), &transport_config(config, tls), &urls).await {
-        Some(url) => Err(StartError::Copied { id: identity.member_id, url }),
-        None => Ok(()),
     }
 }
 
@@ -119,7 +86,7 @@ fn the_next_start_finishes_or_corrects_an_interrupted_move() {
     let dir = Arc::new(DataDir::open_with_wal(path.path(), None).unwrap());
     let config = |host| Config {
         data_dir: Some(path.path().to_owned()),
-        initial_advertise_peer_urls: vec![HttpUrl::new(host, 1)],
+        initial_advertise_peer_urls: vec![crate::server::config::HttpUrl::new(host, 1)],
         ..Config::default()
     };
     let start = |host| OwnAddress::new(&config(host), &dir, &config("old").own_peer_urls());

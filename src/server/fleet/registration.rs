@@ -10,6 +10,7 @@ use crate::member::{Alarm, TokenProblem, ids};
 use crate::text::setting::Audience;
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// How often the leader looks for a change of the addresses.
@@ -19,8 +20,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `has_peers` says that the settings name members, so that new machines can do without the token. `key` is the
-/// fingerprint of this member.
-pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, key: u64, handle: Handle) {
+/// fingerprint of this member. `replaced` gets the addresses that this member has last overwritten.
+pub(crate) async fn keep_registered(
+    service: DiscoveryService,
+    has_peers: bool,
+    key: u64,
+    handle: Handle,
+    replaced: watch::Sender<Vec<String>>,
+) {
     let mut checked: Option<(Vec<String>, Instant)> = None;
     let mut logged: Option<Discriminant<Unregistered>> = None;
     loop {
@@ -54,7 +61,9 @@ pub(crate) async fn keep_registered(service: DiscoveryService, has_peers: bool, 
         }
 
         let cluster = RunningCluster { id: status.cluster_id, size: healing.size, peer_urls: &peer_urls };
-        let failure = discovery::register_cluster(&service, ids::cluster_id, cluster).await.err();
+        let on_replaced = |urls| _ = replaced.send_replace(urls);
+        let failure =
+            discovery::register_cluster(&service, ids::cluster_id, cluster, on_replaced).await.err();
         if std::mem::replace(&mut logged, failure.as_ref().map(discriminant)) != logged {
             log_change(&service, failure.as_ref());
         }

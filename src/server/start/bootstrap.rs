@@ -8,7 +8,7 @@
 use super::force_new_cluster::{Order, force_damaged, force_new_cluster, had_flag, is_repeated};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
-use super::{dns, join, saved_data};
+use super::{dns, ignored_backup, join, saved_data};
 use crate::discovery::FoundMember;
 use crate::fleet::KeyOwner;
 use crate::member::{ids, notes};
@@ -51,7 +51,10 @@ pub(crate) fn reopen(
         }
         member => member?,
     };
-    let Some(order) = order else { return Ok(member) };
+    let Some(order) = order else {
+        ignored_backup::check_own_data(config, &member)?;
+        return Ok(member);
+    };
     if member.recovered.state.applied.index == 0 {
         saved_data::check_no_etcd_is_hidden(config)?;
     }

@@ -18,7 +18,7 @@ use crate::discovery;
 use crate::fleet::LoneStep;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
-use crate::member::{ids, notes};
+use crate::member::{ServerError, StopCause, ids, notes};
 use crate::replica::LogPosition;
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, Config};
@@ -159,7 +159,8 @@ pub(in crate::server) async fn keep_asking(
             return;
         }
         if let Some(error) = found {
-            _ = driver.send(DriverInput::Copied(error.message(config.audience))).await;
+            let end = ServerError::new(StopCause::Copied, error.message(config.audience));
+            _ = driver.send(DriverInput::End(end)).await;
             return;
         }
     }

@@ -6,6 +6,7 @@ mod dns;
 pub(super) mod failed_disk;
 pub(super) mod follow;
 pub(super) mod force_new_cluster;
+pub(super) mod ignored_backup;
 pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;

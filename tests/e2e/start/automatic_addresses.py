@@ -81,6 +81,76 @@ def only_member(ctx):
     fleet.expect_keys(["/formed"], [fleet.join()])
 
 
+@check("auto-for-the-last-member", timeout=200, needs=[BRIDGE])
+def last_member(ctx):
+    """The same after it has removed another member."""
+    fleet = SecretFleet(ctx, size=1)
+    machine = fleet.create()
+    add_uplink(fleet, machine)
+    ctx.wait_healthy([machine.start()], 60)
+    other = fleet.join()
+    other.stop()
+    [entry] = (entry for entry in fleet.listed() if entry["name"] == other.name)
+    expect_equal(ctx.http("DELETE", f"{machine.url}/v2/members/{entry['id']}").status, 204, "the status of the removal")
+    machine.stop()
+    set_flag(machine, "-peer-addr", "192.168.7.1:7001").start()
+    wait_for(lambda: machine.healthy() and peer_urls(fleet) == ["http://192.168.7.1:7001"], "the wrong address is listed")
+    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    machine.stop()
+    wait_for_log([set_flag(machine, "-peer-addr", "auto").start()], CHANGES)
+    expect_one_cluster(fleet, [machine])
+    fleet.expect_keys(["/formed"], [fleet.join()])
+
+
+@check("auto-when-each-machine-has-the-address-of-the-service", timeout=200, needs=[BRIDGE])
+def local_service_address(ctx):
+    """As with kube-proxy's IPVS: the address is local, and connections to it are passed on."""
+    fleet = SecretFleet(ctx)
+    shared, port = "10.96.0.10", fleet.service.address.split(":")[1]
+    fleet.flags[1] = fleet.token.replace(fleet.service.address, f"{shared}:{port}")
+    machines = automatic(fleet, 3)
+    rules = f"""table ip service {{
+        chain output {{ type nat hook output priority -100; ip daddr {shared} tcp dport {port} dnat to {fleet.host}; }}
+        chain postrouting {{ type nat hook postrouting priority 100; ip saddr {shared} ip daddr {fleet.host} masquerade; }}
+    }}"""
+    for machine in machines:
+        on(fleet, machine, f"ip addr add {shared}/32 dev lo", f"ip route replace default via {fleet.host}")
+        expect_equal(ctx.run(*machine.prefix, "nft", "--file", "-", stdin=rules).returncode, 0, "the exit code of nft")
+    expect_one_cluster(fleet, [machine.start() for machine in machines])
+
+
+@check("auto-beside-its-service", timeout=200, needs=[BRIDGE])
+def own_service(ctx):
+    """The service runs on the same machine, whose default route leads through another network."""
+    fleet = SecretFleet(ctx, size=1)
+    [machine] = automatic(fleet, 1)
+    add_uplink(fleet, machine)
+    service = ctx.old_style("own-service", host=machine.host, prefix=machine.prefix).start()
+    ctx.wait_healthy([service])
+    set_flag(machine, "-discovery", new_token(ctx, service.url, 1))
+    expect_one_cluster(fleet, [machine.start()])
+    expect(CHANGES not in machine.output(), "the first address was wrong")
+
+
+@check("auto-with-a-floating-ipv6-address", timeout=200, needs=[BRIDGE])
+def floating_address(ctx):
+    """The machine's own address is from DHCPv6. The floating one has no sign that it may move."""
+    fleet = SecretFleet(ctx)
+    fleet.hosts.ip("addr", "add", "fd77::fe/64", "dev", fleet.hosts.bridge, "nodad")
+    service = ctx.old_style("ipv6", host="[fd77::fe]").start()
+    ctx.wait_healthy([service])
+    fleet.flags[1] = new_token(ctx, service.url, 1)
+    [machine] = automatic(fleet, 1)
+    on(fleet, machine, "sysctl --write net.ipv6.conf.eth0.accept_dad=0", "ip addr add fd77::1/128 dev eth0", "ip route add fd77::/64 dev eth0")
+    ctx.wait_healthy([machine.start()], 60)
+    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    machine.stop()
+    on(fleet, machine, "ip addr add fd77::f00/64 dev eth0")
+    ctx.wait_healthy([machine.start()], 60)
+    time.sleep(3)
+    expect_equal(peer_urls(fleet), ["http://[fd77::1]:7001"], "the peer URLs")
+
+
 def renumber_running(fleet, machine):
     set_vpn(fleet, machine, "del")
     machine.host = fleet.hosts.address(int(machine.host.split(".")[-1]) + 50)
@@ -104,6 +174,22 @@ def vanishing_addresses(ctx):
     fleet.service.kill()
     renumber_running(fleet, machines[0])
     expect_one_cluster(fleet, machines)
+
+
+@check("auto-after-a-reboot-with-new-addresses", timeout=300, needs=[BRIDGE])
+def new_addresses(ctx):
+    """The members keep the connections over which they have stored their moves."""
+    fleet = SecretFleet(ctx)
+    machines = automatic(fleet, 3)
+    expect_one_cluster(fleet, [machine.start() for machine in machines])
+    for machine in machines:
+        machine.kill()
+    for machine in machines:
+        renumber_running(fleet, machine)
+    expect_one_cluster(fleet, [machine.start() for machine in machines])
+    # A member looks at the listed address of a moved peer every two seconds.
+    time.sleep(4)
+    expect_equal([machine.name for machine in machines if "at its listed address again" in machine.output()], [], "machines that lost a peer")
 
 
 @check("auto-with-temporary-ipv6-addresses", timeout=200, needs=[BRIDGE])

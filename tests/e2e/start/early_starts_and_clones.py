@@ -137,6 +137,54 @@ def clone(ctx):
     fleet.expect_keys(["/formed"], [fleet.join()])
 
 
+def move_only_member(fleet):
+    """Returns the stopped machine, and the one that runs with a copy of its disk and has a newer key."""
+    old = fleet.create().start()
+    expect_one_cluster(fleet, [old])
+    old.stop()
+    new = copy_disk(old, fleet.create()).start()
+    expect_one_cluster(fleet, [new])
+    fleet.write("/newer")
+    wait_for(lambda: new.host in fleet.ctx.http("GET", fleet.token).text, "the token has the new address")
+    return old, new
+
+
+@check("copies-when-the-old-machine-boots", timeout=300, needs=[BRIDGE])
+def old_machine(ctx):
+    fleet = SecretFleet(ctx, size=1)
+    old, new = move_only_member(fleet)
+    for _ in ("as it is", "after a restart of the new machine"):
+        expect_stop(old.start(), f"already runs at http://{new.host}", "may be the newer one")
+        expect("became the leader" not in old.output(), "the old machine has served")
+        fleet.expect_keys(["/newer"], [new])
+        new.stop()
+        ctx.wait_healthy([new.start()], PATIENCE)
+
+    # It cannot ask before it serves. Each of the two then overwrites the other's address at the token.
+    fleet.drop_from_others(old, "cut", "")
+    wait_for(old.start().healthy, "the old machine runs while the new one is out of reach")
+    fleet.hosts.accept(fleet.number(old), "cut")
+    expect_stop(old, "already runs at")
+    fleet.expect_keys(["/newer"], [new])
+
+    # The question to the token must not keep a member from starting.
+    fleet.service.pause()
+    new.stop()
+    ctx.wait_healthy([new.start()], PATIENCE)
+
+
+@check("copies-without-the-service", timeout=300, needs=[BRIDGE])
+def old_machine_without_the_service(ctx):
+    """The old machine cannot learn of the new one, so that gives way, and keeps its writes."""
+    fleet = SecretFleet(ctx, size=1)
+    old, new = move_only_member(fleet)
+    fleet.service.kill()
+    old.start()
+    expect_stop(new, f"already runs at http://{old.host}", "may be the newer one")
+    old.stop()
+    fleet.expect_keys(["/newer"], [new.start()])
+
+
 @check("healing-after-removals", timeout=300, needs=[BRIDGE])
 def removals(ctx):
     """The operator removes two dead voters, as etcd's manual teaches."""

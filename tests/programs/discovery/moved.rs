@@ -181,7 +181,7 @@ fn a_copy_of_a_running_member_stops_for_good() {
         wait_until("the end of the copy", || copy.process.exit_status().is_some());
         let log = copy.process.log_tail();
         let expected = format!("already runs at {}, with a copy of this data directory", members[2].peer_url);
-        assert!(log.contains(&expected) && log.contains("Empty the data directory"), "{log}");
+        assert!(log.contains(&expected) && log.contains("move this directory aside"), "{log}");
         let status = copy.process.exit_status().unwrap().code().unwrap().to_string();
         let unit = include_str!("../../../deploy/systemd/quorate.service");
         let listed = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus=")).unwrap();

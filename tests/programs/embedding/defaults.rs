@@ -5,7 +5,7 @@ use crate::support::cluster::configs;
 use crate::support::process::free_port;
 use crate::support::wait::{eventually, wait_for};
 use futures_util::future::join_all;
-use quorate::{Config, Server};
+use quorate::{Config, Server, StopCause};
 use std::path::{Path, PathBuf};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -100,4 +100,77 @@ async fn a_listed_member_does_not_restore_beside_another_cluster() {
     let error = wait_for("a refusal", Server::start(restoring)).await.unwrap_err();
     assert!(error.to_string().contains("a member of another cluster runs at"), "{error}");
     assert_eq!(value(&start(members[0].clone()).await).await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_began_empty_does_not_serve_in_place_of_the_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, config) = (backup_of_old_value(dir.path()).await, config(dir.path()));
+    start(config.clone()).await.shutdown().await.unwrap();
+    let error = Server::start(config.clone().restore(&file)).await.unwrap_err().to_string();
+    assert!(error.contains("has never stored a key"), "{error}");
+
+    let own = start(config.clone()).await;
+    own.client().set("/key", "own").await.unwrap();
+    own.shutdown().await.unwrap();
+    assert_eq!(value(&start(config.restore(&file)).await).await, "own");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_setting_may_stay_after_the_restore_of_a_backup_without_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup");
+    start(config(&dir.path().join("source"))).await.client().backup(&file).await.unwrap();
+    let config = config(dir.path()).restore(&file);
+    start(config.clone()).await.shutdown().await.unwrap();
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(start(config).await.health(), Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_ignores_the_backup_only_if_its_cluster_has_stored_a_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = backup_of_old_value(dir.path()).await;
+    let members: Vec<_> = configs(dir.path(), 3).into_iter().map(with_default_timeout).collect();
+    let mut servers = join_all(members.iter().cloned().map(start)).await;
+    servers.remove(0).shutdown().await.unwrap();
+
+    let restoring = members[0].clone().restore(&file);
+    let refused = Server::start(restoring.clone()).await.unwrap();
+    assert_eq!(wait_for("the refusal", refused.ready()).await.unwrap_err().cause(), StopCause::NotRestored);
+    _ = refused.shutdown().await;
+
+    // Its own data still has no key.
+    eventually("a write", async || servers[0].client().set("/key", "new").await).await;
+    assert_eq!(value(&start(restoring).await).await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listed_replicas_wait_while_only_one_has_the_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = backup_of_old_value(dir.path()).await;
+    let with_secret = |config: Config| with_default_timeout(config).cluster_secret(SECRET);
+    let members: Vec<_> = configs(dir.path(), 3).into_iter().map(with_secret).collect();
+    let first = tokio::spawn(start(members[0].clone().restore(&file)));
+    let others: Vec<_> =
+        members[1..].iter().map(|config| tokio::spawn(Server::start(config.clone()))).collect();
+    _ = quorate::internals::tls::provider().install_default();
+    for config in &members[1..] {
+        let health = format!("{}/health", config.advertise_client_urls[0]);
+        eventually("the reason for the wait", async || {
+            let Ok(response) = reqwest::Client::builder().no_proxy().build().unwrap().get(&health).send().await else { return false };
+            response.text().await.is_ok_and(|text| text.contains("it has `Config::restore`"))
+        })
+        .await;
+    }
+    for other in others {
+        other.abort();
+        assert!(other.await.unwrap_err().is_cancelled());
+    }
+
+    let restore = async |config: &Config| {
+        eventually("the free directory", async || Server::start(config.clone().restore(&file)).await).await
+    };
+    let _others = join_all(members[1..].iter().map(restore)).await;
+    assert_eq!(value(&first.await.unwrap()).await, "old");
 }
