@@ -177,7 +177,7 @@ test("reasons that are older than the history are read once, and the view is not
   await put("/_down/services/s0030/2", report("outside"));
   await compact();
   const { promise, resolve } = Promise.withResolvers();
-  const page = await open((page) => page.route(/\/v2\/keys\/.*_down/, (route) => promise.then(() => route.continue())));
+  const page = await open((page) => page.route(/\/(v2\/keys\/|v3\/keys\?).*_down/, (route) => promise.then(() => route.continue())));
   await summary(page, "neutral").getByText("40 services: 40 up so far").waitFor();
   resolve();
   await summary(page, "bad").getByText("40 services: 40 up, 2 down", { exact: true }).waitFor();
@@ -189,6 +189,19 @@ test("reasons that are older than the history are read once, and the view is not
   await sleep(3000);
   assert(page.requests.length < (Date.now() - start) / 100 + 10, page.requests.join("\n"));
   await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("one request reads the old reasons of 200 services", async (context) => {
+  const { set, putAll, compact, open } = await startMember(context);
+  await putAll(numbered(200, (number) => `/services/s${number}/1`));
+  for (const number of numbered(60, String)) await set(`/services/s${number}/_down/2`, report("old"));
+  await set("/services/s0199/_down/2", JSON.stringify({ padding: "x".repeat(2000), reason: "after a long text" }));
+  await compact();
+  const page = await open();
+  await summary(page, "bad").getByText("200 services: 200 up, 61 down", { exact: true }).waitFor();
+  await page.locator("[data-instance='/services/s0199/2']").getByText("after a long text").waitFor();
+  const seconds = await page.evaluate(() => performance.now() / 1000);
+  assert(page.requests.length < 10 * seconds + 10, `${page.requests.length} requests in ${seconds} s`);
 });
 
 test("without the history, the page still finds reasons, and is not green", async (context) => {

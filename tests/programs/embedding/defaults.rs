@@ -158,7 +158,11 @@ async fn listed_replicas_wait_while_only_one_has_the_backup() {
     for config in &members[1..] {
         let health = format!("{}/health", config.advertise_client_urls[0]);
         eventually("the reason for the wait", async || {
-            let Ok(response) = reqwest::Client::builder().no_proxy().build().unwrap().get(&health).send().await else { return false };
+            let Ok(response) =
+                reqwest::Client::builder().no_proxy().build().unwrap().get(&health).send().await
+            else {
+                return false;
+            };
             response.text().await.is_ok_and(|text| text.contains("it has `Config::restore`"))
         })
         .await;

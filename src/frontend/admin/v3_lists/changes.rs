@@ -54,7 +54,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now_ms: u64) -
 
 /// Whether a key below `prefix` is directly in a directory called `name`. The rest of its path must not be hidden,
 /// because a request sees only the hidden names that it contains.
-fn is_in_directory(key: &[u8], prefix: &[u8], name: &[u8]) -> bool {
+pub(super) fn is_in_directory(key: &[u8], prefix: &[u8], name: &[u8]) -> bool {
     let Some(rest) = key.strip_prefix(prefix) else { return false };
     let mut segments = rest.rsplit(|byte| *byte == b'/');
     let is_visible = |segment: &[u8]| !segment.starts_with(b"_");

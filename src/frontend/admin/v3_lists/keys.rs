@@ -1,5 +1,6 @@
 //! A page of keys.
 
+use super::changes::is_in_directory;
 use super::query::{KEY_BYTES, PAGE_LEN, Query, lease_id};
 use crate::auth::{self, Access};
 use crate::frontend::shared::access::Permit;
@@ -15,13 +16,20 @@ const VALUE_BYTES: usize = 120;
 /// The details of a key contain this much of the key and of the value, in bytes.
 const DETAIL_BYTES: usize = 64 * 1024;
 
+/// A list of the keys in directories with one name has all reasons of the services at once: this many, with this many bytes of each.
+const DIRECTORY_PAGE_LEN: usize = 2000;
+const DIRECTORY_VALUE_BYTES: usize = 1024;
+
 pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
     let ranges = readable_ranges(permit, query);
     let nodes = ranges.iter().flat_map(|range| nodes(store, query, range));
     let mut rest =
         numbered(nodes).skip_while(|(node, skip)| *skip < query.skip && cut_key(node) == query.from_key);
-    let (len, key_bytes, value_bytes) =
-        if query.detail { (1, DETAIL_BYTES, DETAIL_BYTES) } else { (PAGE_LEN, KEY_BYTES, VALUE_BYTES) };
+    let (len, key_bytes, value_bytes) = match query {
+        Query { detail: true, .. } => (1, DETAIL_BYTES, DETAIL_BYTES),
+        Query { directory: Some(_), .. } => (DIRECTORY_PAGE_LEN, KEY_BYTES, DIRECTORY_VALUE_BYTES),
+        _ => (PAGE_LEN, KEY_BYTES, VALUE_BYTES),
+    };
     let describe = |(node, skip): (&Node, usize)| {
         let (key, value) = (node.key(), node.value().unwrap_or_default());
         let mut item = json!({
@@ -81,11 +89,16 @@ fn nodes<'a>(store: &'a Store, query: &'a Query, range: &'a KeyRange) -> impl It
     let nodes: Box<dyn Iterator<Item = &'a Node> + 'a> = match query.lease {
         Some(id) => Box::new(store.lease_keys_from(id, start)),
         None if query.flat => Box::new(store.pair(start).into_iter().chain(store.flat_after(start))),
+        None if query.directory.is_some() => Box::new(store.all_pairs(range)),
         None => Box::new(store.pairs(range)),
+    };
+    let is_shown = move |node: &Node| match &query.directory {
+        Some(name) => node.is_pair() && is_in_directory(node.key(), &query.prefix, name),
+        None => range.shows(node),
     };
     nodes
         .take_while(move |node| range.contains(node.key()))
-        .filter(move |node| range.shows(node) && (node.is_flat() || !query.flat))
+        .filter(move |node| is_shown(node) && (node.is_flat() || !query.flat))
 }
 
 /// Adds to each key the number of keys before it that are equal to it when they are cut.

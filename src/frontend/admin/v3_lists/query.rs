@@ -25,7 +25,7 @@ pub(super) struct Query {
     pub(super) detail: bool,
     /// The key whose history is listed.
     pub(super) key: Vec<u8>,
-    /// Only changes of the keys in directories with this name, one for each key.
+    /// Only the keys in directories with this name, even hidden ones. Each has its own change.
     pub(super) directory: Option<Vec<u8>>,
     /// Only changes before this revision.
     pub(super) before: Option<i64>,
@@ -59,7 +59,7 @@ impl Query {
             (V3List::Keys, b"flat") => self.flat = text?.parse().ok()?,
             (V3List::Keys, b"detail") => self.detail = text?.parse().ok()?,
             (V3List::History, b"key") => self.key = value.to_vec(),
-            (V3List::Changes, b"directory") => self.directory = Some(value.to_vec()),
+            (V3List::Keys | V3List::Changes, b"directory") => self.directory = Some(value.to_vec()),
             (V3List::Changes, b"after") => self.after = Some(text?.parse().ok()?),
             (V3List::Changes, b"afterMs") => self.after_ms = Some(text?.parse().ok()?),
             (V3List::History | V3List::Changes, b"before") => self.before = Some(text?.parse().ok()?),

@@ -1,9 +1,8 @@
 // @ts-check
 // Reads the keys below the prefix of the services, and their history, again and again.
 //
-// The number of requests in a round does not depend on the number of services. No list has the reasons of all
-// services, because v2 hides each `_down`. But one list has their changes, so a `_down` is read when it has changed.
-// Only if the history is incomplete, each one is read once.
+// The number of requests in a round does not depend on the number of services. One list has the changes of all
+// reasons, so a `_down` is read when it has changed. If the history is incomplete, another list has all reasons at once.
 
 import { KEY_NOT_FOUND, contains, directoryPath } from "../lib/client.js";
 import { repeat } from "../lib/repeat.js";
@@ -239,8 +238,10 @@ export class Catalog extends Store {
       else if (!all.has(directory)) this.#reasons.delete(directory);
     }
     if (this.#hasGap ?? this.historyError) {
-      this.#due = new Set([...all, ...this.#due]);
-      this.#hasGap = false;
+      // Another gap may appear during the read.
+      [this.#hasGap, this.#isReadingDue] = [false, true];
+      const read = await this.#readAllReasons(inside, signal);
+      this.#due = new Set([...[...all].filter((directory) => !read.has(directory)), ...this.#due]);
     }
 
     // If none is due, the directories take turns. This finds changes while the history lacks a quorum.
@@ -256,6 +257,33 @@ export class Catalog extends Store {
     const results = await Promise.allSettled(Array.from({ length: PARALLEL_READS }, work));
     this.#isReadingDue = false;
     for (const result of results) if (result.status === "rejected") throw result.reason;
+  }
+
+  /**
+   * Returns the directories that need no read of their own. That is none without v3, or with a member of 0.10.0.
+   * @param {string[]} directories @param {AbortSignal} signal
+   * @returns {Promise<Set<string>>}
+   */
+  async #readAllReasons(directories, signal) {
+    const path = `/debug/v3/keys?prefix=${inQuery(`${this.prefix}/`)}&directory=${DOWN}`;
+    const response = await this.client.get(path, signal).catch(() => null);
+    if (!response || response.json.next) return new Set();
+    /** @type {Map<string, Entry[]>} */
+    const found = new Map([...this.#reasons.keys(), ...directories].filter((it) => contains(this.prefix, it)).map((it) => [it, []]));
+    const cut = new Set();
+    for (const item of response.json.items) {
+      const [key, value] = [atob(item.key), atob(item.value)];
+      const directory = parentOf(decode(key));
+      if (key.length < item.keySize) return new Set();
+      if (value.length < item.valueSize) cut.add(directory);
+      found.set(directory, [...(found.get(directory) ?? []), { key: decode(key), value: decode(value) }]);
+    }
+    for (const directory of cut) {
+      found.delete(directory);
+      this.#due.add(directory);
+    }
+    for (const [directory, keys] of found) this.#reasons.set(directory, { keys, directories: [], isCut: false });
+    return new Set(found.keys());
   }
 
   /** @param {string} directory @param {AbortSignal} signal */
