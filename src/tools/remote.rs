@@ -1,5 +1,7 @@
 //! The requests of a command, to one member after the other.
 
+use super::cli::failure::print_warning;
+use super::cli::outage::{Fate, missing_leader};
 use super::tool::Failure;
 use crate::net::backoff::Backoff;
 use crate::net::{body, bootstrap};
@@ -20,6 +22,9 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 /// How long [`Remote::call`] repeats a request that no member serves.
 const PATIENCE: Duration = Duration::from_secs(15);
 
+/// After this time, [`Remote::call`] says that it waits for a leader. An election is over sooner.
+const QUIET_WAIT: Duration = Duration::from_secs(3);
+
 /// A member has not served a request.
 #[derive(Debug, thiserror::Error)]
 #[error("{endpoint}: {reason}")]
@@ -32,6 +37,8 @@ pub(crate) struct Unserved {
     pub(super) is_tls_mistake: bool,
     /// Whether no member would send the response, so that it comes from a proxy.
     is_foreign: bool,
+    /// Whether a member may have received the request.
+    was_sent: bool,
 }
 
 impl Unserved {
@@ -89,7 +96,14 @@ impl Remote {
     }
 
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
-        Unserved { endpoint: self.endpoint.clone(), status, reason, is_tls_mistake: false, is_foreign: false }
+        Unserved {
+            endpoint: self.endpoint.clone(),
+            status,
+            reason,
+            is_tls_mistake: false,
+            is_foreign: false,
+            was_sent: true,
+        }
     }
 
     /// Sends a request to the present member, and waits at most `wait` for the head of a success.
@@ -108,6 +122,7 @@ impl Remote {
             .map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?
             .map_err(|failure| Unserved {
                 is_tls_mistake: matches!(failure.kind, FailureKind::Tls { .. }),
+                was_sent: !failure.was_not_executed(),
                 ..self.unserved(None, failure.text)
             })?;
         let status = response.status();
@@ -141,22 +156,48 @@ impl Remote {
     /// Repeats a request until a member serves or refuses it. It must not matter if several serve it.
     pub(crate) async fn call(&mut self, method: Method, query: &str, body: Bytes) -> Result<Bytes, Unserved> {
         let (mut first_failure, mut attempts, mut backoff) = (None, 0, Backoff::SHORT);
+        let (mut may_have_arrived, mut has_warned) = (false, false);
+        let began = Instant::now();
         loop {
             let served = match self.send(method.clone(), query, body.clone(), IDLE_TIMEOUT).await {
                 Ok(response) => self.body(response).await,
                 Err(error) => Err(error),
             };
             attempts += 1;
+            // A member may fail after it has applied a change, when it reads the result.
+            may_have_arrived |= served.as_ref().is_err_and(|error| error.was_sent && !error.is_final());
             let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
             // The other members get one chance, because only this one may have a wrong certificate or a broken proxy.
             match served {
                 Err(error) if error.is_tls_mistake && attempts >= self.members() => return Err(error),
                 Err(error) if error.is_foreign && attempts < self.members() => {}
                 Err(error) if !(error.is_final() || (is_late && attempts >= self.members())) => {}
+                Err(error) if !error.is_final() => {
+                    return Err(self.explain(error, &method, may_have_arrived).await);
+                }
                 served => return served,
+            }
+            if !has_warned
+                && began.elapsed() >= QUIET_WAIT
+                && let Some(cause) = missing_leader(&self.client).await
+            {
+                print_warning(&format!("{cause}. Still trying"));
+                has_warned = true;
             }
             self.next_member();
             tokio::time::sleep(backoff.pause()).await;
         }
+    }
+
+    /// Adds to the last error of [`Self::call`] whether the leader is missing, and what has become of a change.
+    async fn explain(&self, mut error: Unserved, method: &Method, may_have_arrived: bool) -> Unserved {
+        if let Some(cause) = missing_leader(&self.client).await {
+            print_warning(&cause);
+        }
+        if method == Method::PUT {
+            let fate = if may_have_arrived { Fate::Unknown } else { Fate::NotApplied };
+            error.reason = format!("{}; {}", error.reason, fate.text());
+        }
+        error
     }
 }

@@ -181,7 +181,7 @@ impl EndpointError {
         Self { endpoint: endpoint.to_owned(), kind, text, cause: None }
     }
 
-    pub(super) fn was_not_executed(&self) -> bool {
+    pub(crate) fn was_not_executed(&self) -> bool {
         /// A member returns these errors only for a write that it has not passed on.
         const REFUSALS: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
         matches!(

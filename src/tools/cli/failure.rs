@@ -1,7 +1,8 @@
 //! A failed command: its exit code and its message on stderr.
 
+use super::outage::Fate;
 use super::{log, terminal};
-use crate::v2_client::{Error, FailureKind};
+use crate::v2_client::{EndpointError, Error, FailureKind};
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -30,12 +31,14 @@ pub(crate) fn print_warning(text: &str) {
 pub(crate) struct Failure {
     pub(crate) exit_code: u8,
     pub(crate) stderr: String,
+    /// If no member has served the request: what that means if it was a write.
+    pub(crate) unserved: Option<Fate>,
 }
 
 impl Failure {
     /// Prints `TEXT`.
     pub(crate) fn plain(exit_code: u8, text: impl std::fmt::Display) -> Self {
-        Self { exit_code, stderr: format!("{text}\n") }
+        Self { exit_code, stderr: format!("{text}\n"), unserved: None }
     }
 
     /// Prints `Error:  TEXT`, with two spaces.
@@ -48,7 +51,14 @@ impl Failure {
         if let Error::Api(error) = error {
             return Self::error(exit_code, terminal::message_line(&error.to_string()));
         }
-        let mut failure = Self::error(exit_code, error);
+        let unserved = match error {
+            Error::Cluster(failures) if failures.iter().all(EndpointError::was_not_executed) => {
+                Some(Fate::NotApplied)
+            }
+            Error::Cluster(_) | Error::Uncertain(_) | Error::Timeout => Some(Fate::Unknown),
+            _ => None,
+        };
+        let mut failure = Self { unserved, ..Self::error(exit_code, error) };
         if let Error::Cluster(endpoints) = error {
             for (i, endpoint) in endpoints.iter().enumerate() {
                 let _ = writeln!(failure.stderr, "error #{i}: {endpoint}");
@@ -70,7 +80,7 @@ impl Failure {
 
     /// Prints nothing.
     pub(crate) fn silent(exit_code: u8) -> Self {
-        Self { exit_code, stderr: String::new() }
+        Self { exit_code, stderr: String::new(), unserved: None }
     }
 }
 

@@ -7,6 +7,7 @@ pub(super) mod failure;
 pub(super) mod flags;
 pub(super) mod job;
 pub(super) mod log;
+pub(super) mod outage;
 pub(super) mod password;
 mod process_table;
 pub(super) mod signals;

@@ -9,6 +9,7 @@ use super::settings::{COMMAND_TIMEOUT, Settings};
 use crate::history::HistoryId;
 use crate::net::target_member::{Addressee, Way};
 use crate::tools::cli::failure::{print_stderr, print_warning};
+use crate::tools::cli::outage::{Fate, PROBE_TIMEOUT, missing_leader};
 use crate::v2_client::{self, GetOptions};
 use crate::v3_client::{
     self, Call, Caller, Client, Connection, Credentials, Endpoint, Failure, Failures, Kind, PAUSE, Responses,
@@ -32,6 +33,7 @@ pub(super) struct Cluster {
     addressee: Option<Addressee>,
     has_logged_in: Cell<bool>,
     has_warned: Cell<bool>,
+    has_explained: Cell<bool>,
 }
 
 impl Cluster {
@@ -41,7 +43,8 @@ impl Cluster {
         let endpoints: Vec<_> = names.iter().map(|name| settings.endpoint(name)).collect::<Result<_>>()?;
         let client = Client::new(endpoints.clone(), client_settings(&settings, is_lasting), print_warning);
         let has_logged_in = Cell::new(!matches!(settings.login, Credentials::Password { .. }));
-        Ok(Self { settings, endpoints, client, addressee: None, has_logged_in, has_warned: Cell::default() })
+        let (has_warned, has_explained) = Default::default();
+        Ok(Self { settings, endpoints, client, addressee: None, has_logged_in, has_warned, has_explained })
     }
 
     /// Returns a client for only this endpoint.
@@ -135,12 +138,41 @@ impl Cluster {
         limit: Option<Duration>,
     ) -> LocalBoxFuture<'a, Result<Responses>> {
         Box::pin(async move {
-            check_size("trying to send", call.request.len(), self.settings.request_bytes_max)?;
-            self.log_in().await?;
-            let responses = self.within(limit, Box::pin(self.send(call))).await?;
-            check_size("grpc: received", responses.0.len(), self.settings.response_bytes_max)?;
-            Ok(responses)
+            let opened = self.open_quietly(call, limit).await;
+            if let Err(error) = &opened {
+                self.explain(error, call.kind).await;
+            }
+            opened
         })
+    }
+
+    /// Like [`Self::open`], for a caller that tries again, and has no time for an explanation.
+    async fn open_quietly(&self, call: &Call, limit: Option<Duration>) -> Result<Responses> {
+        check_size("trying to send", call.request.len(), self.settings.request_bytes_max)?;
+        self.log_in().await?;
+        let responses = self.within(limit, Box::pin(self.send(call))).await?;
+        check_size("grpc: received", responses.0.len(), self.settings.response_bytes_max)?;
+        Ok(responses)
+    }
+
+    /// If no member has served a call in time, says once whether the leader is missing, and what has become of a write.
+    pub(super) async fn explain(&self, error: &Error, kind: Kind) {
+        let is_late = error.text == late().text || error.is("request timed out");
+        if !(is_late || error.is("no leader")) || self.has_explained.replace(true) {
+            return;
+        }
+        let was_connected = self.connections() > 0;
+        if was_connected
+            && let Ok(client) = self.v2(PROBE_TIMEOUT, PROBE_TIMEOUT)
+            && let Some(cause) = missing_leader(&client).await
+        {
+            print_warning(&cause);
+        }
+        if kind == Kind::Write {
+            let was_sent = was_connected && self.has_logged_in.get();
+            let fate = if is_late && was_sent { Fate::Unknown } else { Fate::NotApplied };
+            print_warning(fate.text());
+        }
     }
 
     /// The first login has its own timeout and exit code.
@@ -211,7 +243,9 @@ impl Caller for Limited<'_> {
         kind: Kind,
         request: &impl Message,
     ) -> Result<R> {
-        self.cluster.call_within(Call::new(path, kind, request), Some(self.limit)).await?.decode()
+        let (bytes, _) =
+            Box::pin(self.cluster.open_quietly(&Call::new(path, kind, request), Some(self.limit))).await?;
+        Reply { path, bytes }.decode()
     }
 
     async fn has_v2_ttl(&self, key: &str) -> bool {

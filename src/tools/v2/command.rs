@@ -8,6 +8,7 @@ use crate::tools::cli::flags::{Flag, Parsed};
 use crate::tools::cli::log;
 use crate::v2_client::{Client, Response};
 use futures_util::future::LocalBoxFuture;
+use std::cell::OnceCell;
 use std::ffi::OsString;
 use std::io::Read as _;
 
@@ -52,6 +53,8 @@ pub(crate) struct Command {
     pub(crate) flags: &'static [Flag],
     pub(crate) action: Action,
     pub(super) surplus: Surplus,
+    /// Whether it makes one change in the cluster.
+    pub(super) is_write: bool,
 }
 
 impl Command {
@@ -69,7 +72,18 @@ impl Command {
             flags: &[],
             action: Action::Run(run),
             surplus: Surplus::Checked,
+            is_write: false,
         }
+    }
+
+    /// A command that makes one change in the cluster.
+    pub(super) const fn write(
+        name: &'static str,
+        summary: &'static str,
+        arguments: &'static str,
+        run: Run,
+    ) -> Self {
+        Self { is_write: true, ..Self::new(name, summary, arguments, run) }
     }
 
     pub(super) const fn group(
@@ -78,7 +92,16 @@ impl Command {
         subcommands: &'static [Command],
     ) -> Self {
         let action = Action::Group(subcommands);
-        Self { name, summary, arguments: "", description: "", flags: &[], action, surplus: Surplus::Checked }
+        Self {
+            name,
+            summary,
+            arguments: "",
+            description: "",
+            flags: &[],
+            action,
+            surplus: Surplus::Checked,
+            is_write: false,
+        }
     }
 
     pub(super) const fn surplus(self, surplus: Surplus) -> Self {
@@ -106,6 +129,8 @@ pub(crate) struct Context<'a> {
     /// See [`Surplus::JobAfter`].
     pub(super) job: Vec<OsString>,
     pub(super) env: Environment<'a>,
+    /// The client of the command, once it has one.
+    pub(super) used_client: OnceCell<Client>,
 }
 
 impl Context<'_> {
@@ -148,7 +173,9 @@ impl Context<'_> {
 
     /// A client for the client URLs that the members have announced.
     pub(super) async fn client(&self) -> Result<Client, Failure> {
-        connect::synced_client(self.globals, self.env).await
+        let client = connect::synced_client(self.globals, self.env).await?;
+        _ = self.used_client.set(client.clone());
+        Ok(client)
     }
 
     /// A client for the endpoints of the command line or the environment.

@@ -6,7 +6,10 @@ use super::connect::{Environment, all_spellings};
 use super::{help, manual, output};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND};
 use crate::tools::cli::flags::{Parsed, looks_like_flag, parse_command, parse_global};
+use crate::tools::cli::outage::missing_leader;
+use std::cell::OnceCell;
 use std::ffi::OsString;
+use std::fmt::Write as _;
 
 /// Parses and executes a command line.
 pub(super) async fn run(line: &[OsString], env: Environment<'_>) -> Result<(), Failure> {
@@ -78,11 +81,27 @@ async fn run_command(
             Ok(parsed) => {
                 let job = extract_job(command, &parsed, line, line.len() - args.len())?;
                 check_arguments(command, &parsed)?;
-                run(&Context { globals, command: parsed, job, env }).await
+                let context = Context { globals, command: parsed, job, env, used_client: OnceCell::new() };
+                let Err(failure) = run(&context).await else { return Ok(()) };
+                Err(explain_outage(failure, command, &context).await)
             }
             Err(error) => usage_error(parent, command, &error),
         },
     }
+}
+
+/// Adds to the failure of a command that the cluster has no leader, if that is so.
+async fn explain_outage(mut failure: Failure, command: &Command, context: &Context<'_>) -> Failure {
+    if let Some((fate, client)) = failure.unserved.zip(context.used_client.get())
+        && let Some(cause) = missing_leader(client).await
+    {
+        let separator = if failure.stderr.ends_with('\n') { "" } else { "\n" };
+        _ = writeln!(failure.stderr, "{separator}Warning: {cause}");
+        if command.is_write {
+            _ = writeln!(failure.stderr, "Warning: {}", fate.text());
+        }
+    }
+    failure
 }
 
 /// Fails if the command would ignore a word or a TTL, or take a mistyped flag for an argument.

@@ -153,9 +153,12 @@ async fn get(context: &Context<'_>) -> Result {
     }
     let cluster = context.cluster().await?;
     let reply = if context.line.flags.bool("stream") {
-        cluster
-            .within(cluster.limit(methods::RANGE_STREAM), Box::pin(get_in_parts(&cluster, &request)))
-            .await?
+        let method = methods::RANGE_STREAM;
+        let read = cluster.within(cluster.limit(method), Box::pin(get_in_parts(&cluster, &request))).await;
+        if let Err(error) = &read {
+            cluster.explain(error, method.kind).await;
+        }
+        read?
     } else {
         cluster.call(methods::RANGE, &request).await?
     };

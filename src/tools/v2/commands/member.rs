@@ -11,19 +11,19 @@ pub(super) const COMMAND: Command =
 
 const SUBCOMMANDS: &[Command] = &[
     Command::new("list", "enumerate existing cluster members", "", |context| Box::pin(list(context))),
-    Command::new("add", "add a new member to the etcd cluster", "<name> <peerURL>", |context| {
+    Command::write("add", "add a new member to the etcd cluster", "<name> <peerURL>", |context| {
         Box::pin(add(context))
     }),
-    Command::new("remove", "remove an existing member from the etcd cluster", "<memberID>", |context| {
+    Command::write("remove", "remove an existing member from the etcd cluster", "<memberID>", |context| {
         Box::pin(remove(context))
     }),
-    Command::new(
+    Command::write(
         "update",
         "update an existing member in the etcd cluster",
         "<memberID> <peerURLs>",
         |context| Box::pin(update(context)),
     ),
-    Command::new("promote", "promote a non-voting member to a voter", "<memberID>", |context| {
+    Command::write("promote", "promote a non-voting member to a voter", "<memberID>", |context| {
         Box::pin(promote(context))
     }),
     Command::new(
@@ -120,8 +120,8 @@ async fn remove(context: &Context<'_>) -> Result<(), Failure> {
         return Err(failure(format_args!("Couldn't find a member in the cluster with an ID of {id}.")));
     }
     client.member_remove(id).await.map_err(|error| Failure {
-        exit_code: BAD_ARGS,
         stderr: format!("Received an error trying to remove member {id}: {error}"),
+        ..Failure::client(BAD_ARGS, &error)
     })?;
     Ok(writeln!(io::stdout(), "Removed member {id} from cluster")?)
 }

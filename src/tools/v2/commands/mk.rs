@@ -6,7 +6,7 @@ use crate::tools::cli::flags::Flag;
 use crate::tools::v2::command::{Command, Context, TTL};
 
 pub(super) const COMMAND: Command =
-    Command::new("mk", "make a new key with a given value", "<key> <value>", |context| {
+    Command::write("mk", "make a new key with a given value", "<key> <value>", |context| {
         Box::pin(run(context))
     })
     .uses_args(2)

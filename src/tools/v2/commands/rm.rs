@@ -6,7 +6,7 @@ use crate::tools::v2::command::{Command, Context};
 use crate::v2_client::DeleteOptions;
 
 pub(super) const COMMAND: Command =
-    Command::new("rm", "remove a key or a directory", "<key>", |context| Box::pin(run(context)))
+    Command::write("rm", "remove a key or a directory", "<key>", |context| Box::pin(run(context)))
         .uses_args(1)
         .flags(&[
             Flag::bool(&["dir"], "removes the key if it is an empty directory or a key-value pair"),

@@ -7,7 +7,7 @@ use crate::tools::v2::command::{Command, Context, TTL};
 use crate::v2_client::SetOptions;
 
 pub(super) const COMMAND: Command =
-    Command::new("set", "set the value of a key", "<key> <value>", |context| Box::pin(run(context)))
+    Command::write("set", "set the value of a key", "<key> <value>", |context| Box::pin(run(context)))
         .uses_args(2)
         .description(
             "Set sets the value of a key.\n\n   \

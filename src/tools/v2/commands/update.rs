@@ -4,7 +4,7 @@ use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context, TTL};
 
 pub(super) const COMMAND: Command =
-    Command::new("update", "update an existing key with a given value", "<key> <value>", |context| {
+    Command::write("update", "update an existing key with a given value", "<key> <value>", |context| {
         Box::pin(run(context))
     })
     .uses_args(2)

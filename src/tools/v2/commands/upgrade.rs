@@ -13,7 +13,7 @@ const SUBCOMMANDS: &[Command] = &[
         Box::pin(status(context))
     })
     .uses_args(0),
-    Command::new(
+    Command::write(
         "finish",
         "enable the new features; afterwards, no member can be downgraded",
         "",

@@ -13,8 +13,8 @@ use std::io::{self, Write as _};
 pub(super) const COMMAND: Command = Command::group("auth", "overall auth controls", SUBCOMMANDS);
 
 const SUBCOMMANDS: &[Command] = &[
-    Command::new("enable", "enable auth access controls", "", |context| Box::pin(enable(context))),
-    Command::new("disable", "disable auth access controls", "", |context| Box::pin(disable(context))),
+    Command::write("enable", "enable auth access controls", "", |context| Box::pin(enable(context))),
+    Command::write("disable", "disable auth access controls", "", |context| Box::pin(disable(context))),
 ];
 
 fn failure(error: impl std::fmt::Display) -> Failure {

@@ -27,15 +27,17 @@ const REVOKE: &[Flag] = &[
 ];
 
 const SUBCOMMANDS: &[Command] = &[
-    Command::new("add", "add a new role for the etcd cluster", "<role>", |context| Box::pin(add(context))),
+    Command::write("add", "add a new role for the etcd cluster", "<role>", |context| Box::pin(add(context))),
     Command::new("get", "get details for a role", "<role>", |context| Box::pin(get(context))),
     Command::new("list", "list all roles", "", |context| Box::pin(list(context))),
-    Command::new("remove", "remove a role from the etcd cluster", "<role>", |context| {
+    Command::write("remove", "remove a role from the etcd cluster", "<role>", |context| {
         Box::pin(remove(context))
     }),
-    Command::new("grant", "grant path matches to an etcd role", "<role>", |context| Box::pin(grant(context)))
-        .flags(GRANT),
-    Command::new("revoke", "revoke path matches for an etcd role", "<role>", |context| {
+    Command::write("grant", "grant path matches to an etcd role", "<role>", |context| {
+        Box::pin(grant(context))
+    })
+    .flags(GRANT),
+    Command::write("revoke", "revoke path matches for an etcd role", "<role>", |context| {
         Box::pin(revoke(context))
     })
     .flags(REVOKE),

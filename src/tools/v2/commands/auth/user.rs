@@ -14,17 +14,17 @@ pub(in crate::tools::v2::commands) const COMMAND: Command =
 const ROLES: &[Flag] = &[Flag::list(&["roles"], "List of roles to grant or revoke")];
 
 const SUBCOMMANDS: &[Command] = &[
-    Command::new("add", "add a new user for the etcd cluster", "<user>", |context| Box::pin(add(context))),
+    Command::write("add", "add a new user for the etcd cluster", "<user>", |context| Box::pin(add(context))),
     Command::new("get", "get details for a user", "<user>", |context| Box::pin(get(context))),
     Command::new("list", "list all current users", "", |context| Box::pin(list(context))),
-    Command::new("remove", "remove a user for the etcd cluster", "<user>", |context| {
+    Command::write("remove", "remove a user for the etcd cluster", "<user>", |context| {
         Box::pin(remove(context))
     }),
-    Command::new("grant", "grant roles to an etcd user", "<user>", |context| Box::pin(grant(context)))
+    Command::write("grant", "grant roles to an etcd user", "<user>", |context| Box::pin(grant(context)))
         .flags(ROLES),
-    Command::new("revoke", "revoke roles for an etcd user", "<user>", |context| Box::pin(revoke(context)))
+    Command::write("revoke", "revoke roles for an etcd user", "<user>", |context| Box::pin(revoke(context)))
         .flags(ROLES),
-    Command::new("passwd", "change password for a user", "<user>", |context| Box::pin(passwd(context))),
+    Command::write("passwd", "change password for a user", "<user>", |context| Box::pin(passwd(context))),
 ];
 
 fn name<'a>(context: &'a Context<'_>) -> Result<&'a str, Failure> {

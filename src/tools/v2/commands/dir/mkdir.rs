@@ -4,7 +4,7 @@ use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context, TTL};
 
 pub(in crate::tools::v2) const COMMAND: Command =
-    Command::new("mkdir", "make a new directory", "<key>", |context| Box::pin(run(context)))
+    Command::write("mkdir", "make a new directory", "<key>", |context| Box::pin(run(context)))
         .uses_args(1)
         .flags(&[TTL]);
 

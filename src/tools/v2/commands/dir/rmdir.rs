@@ -4,7 +4,7 @@ use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context};
 use crate::v2_client::DeleteOptions;
 
-pub(in crate::tools::v2) const COMMAND: Command = Command::new(
+pub(in crate::tools::v2) const COMMAND: Command = Command::write(
     "rmdir",
     "removes the key if it is an empty directory or a key-value pair",
     "<key>",

@@ -5,7 +5,7 @@ use crate::tools::cli::failure::Failure;
 use crate::tools::v2::command::{Command, Context, TTL};
 use crate::v2_client::SetOptions;
 
-pub(in crate::tools::v2) const COMMAND: Command = Command::new(
+pub(in crate::tools::v2) const COMMAND: Command = Command::write(
     "setdir",
     "create a new directory; updatedir changes the TTL of an existing one",
     "<key>",

@@ -5,7 +5,7 @@ use crate::tools::v2::command::{Command, Context, TTL};
 use crate::v2_client::SetOptions;
 
 pub(in crate::tools::v2) const COMMAND: Command =
-    Command::new("updatedir", "update an existing directory", "<key>", |context| Box::pin(run(context)))
+    Command::write("updatedir", "update an existing directory", "<key>", |context| Box::pin(run(context)))
         .uses_args(1)
         .flags(&[TTL]);
 

@@ -137,7 +137,7 @@ impl Queue<'_> {
                     return Ok(Lease::new(self.library.clone(), node.into(), self.ttl, sent));
                 }
                 Err(error) if error.api_code() == Some(NOT_A_DIRECTORY) => {
-                    let Failure { exit_code, stderr } = error.into();
+                    let Failure { exit_code, stderr, .. } = error.into();
                     let advice = "A v2 lock is a directory, so it cannot share its name with a value. On all machines, use";
                     let name = quoted(printable(self.dir).as_ref());
                     return Err(Failure::plain(

@@ -111,7 +111,7 @@ fn spawn(command: &[String], event: &Response) -> Result<Child, Failure> {
                 (true, false) => format!("exec: {program:?}: executable file not found in $PATH"),
                 (false, _) => format!("fork/exec {program}: {error}"),
             };
-            Failure { exit_code: BAD_ARGS, stderr }
+            Failure { stderr, ..Failure::silent(BAD_ARGS) }
         })
 }
 
