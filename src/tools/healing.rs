@@ -110,6 +110,12 @@ impl Tool for Args {
         if self.size.is_some() && !settings.enabled {
             eprintln!("warning: the size has no effect until you run `quorate healing on`");
         }
+        if self.size.or(self.max_members).is_some() && settings.active_size > settings.max_members {
+            let (size, places) = (settings.active_size, settings.max_members);
+            eprintln!(
+                "warning: the size is {size}, but the cluster admits only {places} members: raise --max-members"
+            );
+        }
         if self.size.is_some_and(|size| size < 3) {
             eprintln!("warning: with fewer than three voters, the failure of one voter stops all writes");
         }
