@@ -191,6 +191,8 @@ pub struct PeerTraffic {
     pub is_calling: bool,
     /// How long the member has been connected without a failure.
     pub connected_for: Duration,
+    /// For how long all attempts to connect have failed.
+    pub failing_for: Option<Duration>,
     /// Number of acknowledged messages whose latency was measured.
     pub receipts: u64,
     /// Latency of these messages.

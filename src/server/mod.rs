@@ -25,7 +25,7 @@ mod wiring;
 pub use crate::logging::print_problem;
 pub use crate::member::{ServerError, StopCause};
 #[cfg(feature = "server")]
-pub(crate) use crate::transport::OTHER_ADDRESS;
+pub(crate) use crate::transport::{ONE_WAY, OTHER_ADDRESS};
 pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub(crate) use fleet::newcomer::NO_MEMBER_YET;

@@ -72,6 +72,8 @@ pub(super) fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeCo
         },
         client_tls: config.client_tls.clone(),
         secret_fingerprints: config.secret_fingerprints(),
+        peer_urls: config.own_peer_urls(),
+        data_dir: std::path::absolute(config.data_dir()).map_or_default(|dir| dir.display().to_string()),
         announcement: Some((config.name.clone(), config.announced_client_urls())),
         ..frontend::ServeConfig::default()
     }

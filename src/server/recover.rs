@@ -18,6 +18,8 @@ pub struct RecoveryPlan {
     needed_newcomers: Option<&'static str>,
     /// The peer URL of this member, if new machines look for their cluster only at machines that are missing.
     unlisted_url: Option<String>,
+    /// The peer URL of this member, if a list of members has another one. The others then do not follow the recovery.
+    new_url: Option<String>,
 }
 
 /// The reason why [`Server::plan_recovery`] or [`Server::recover`] has failed.
@@ -63,6 +65,13 @@ impl fmt::Display for RecoveryPlan {
             )?;
         }
         writeln!(out, "If the missing members still run elsewhere, there will be two clusters.")?;
+        if answering.is_empty() && !missing.is_empty() {
+            writeln!(
+                out,
+                "No other member has answered, so check first whether their addresses have changed. Recover only one \
+                 machine."
+            )?;
+        }
         if !heals {
             return write!(out, "Each member that reaches {name} stops. You must add those machines again.");
         }
@@ -72,15 +81,27 @@ impl fmt::Display for RecoveryPlan {
                 "No machine of the list answers. Until one of them runs again, other new machines need ETCD_PEERS={url}."
             )?;
         }
-        write!(out, "Each member that reaches {name} moves its data aside, ")?;
-        match self.needed_newcomers {
-            None => write!(out, "and joins it."),
-            Some(rule) => write!(
+        match (&self.new_url, self.needed_newcomers) {
+            (Some(url), _) => write!(
                 out,
-                "but the cluster admits no newcomers.\nAfter the recovery, run `quorate healing --newcomers {rule}` as \
-                 root, and set it back when all have joined."
-            ),
+                "The members do not list {name} at its present address, {url}. They cannot tell this recovery from one \
+                 of a copy for practice, so they do not follow it.\nUnless this is such a copy, do this afterwards on \
+                 each other machine that `quorate status` does not list: stop the daemon, move its data directory \
+                 away, and start it again. Keep that directory, because it may have the only copy of some writes."
+            )?,
+            (None, None) => {
+                write!(out, "Each member that reaches {name} moves its data aside, and joins it.")?
+            }
+            (None, Some(_)) => write!(
+                out,
+                "Each member that reaches {name} moves its data aside, but the cluster admits no newcomers."
+            )?,
         }
+        let Some(rule) = self.needed_newcomers else { return Ok(()) };
+        write!(
+            out,
+            "\nAfter the recovery, run `quorate healing --newcomers {rule}` as root, and set it back when all have joined."
+        )
     }
 }
 
@@ -131,8 +152,8 @@ impl Server {
         Box::pin(async move {
             let refused = |reason: &dyn fmt::Display| RecoverError::Refused(reason.to_string());
             let assessed = self.handle.assess_recovery().await.map_err(|error| refused(&error))?;
-            match assessed {
-                Ok(survivors) => Ok(self.plan_for(survivors)),
+            match assessed.verdict {
+                Ok(survivors) => Ok(self.plan_for(survivors, &assessed.listed_urls)),
                 Err(obstacle @ Obstacle::NoData) => {
                     Err(refused(&format!("{obstacle}{}", way_back(&self.config.data_dir()))))
                 }
@@ -141,7 +162,7 @@ impl Server {
         })
     }
 
-    fn plan_for(&self, survivors: Survivors) -> RecoveryPlan {
+    fn plan_for(&self, survivors: Survivors, listed_urls: &[Vec<String>]) -> RecoveryPlan {
         let (config, summary) = (&self.config, self.handle.summary());
         let (healing, is_certified) = (summary.healing_settings(), config.checks_peer_certificates());
         let refusal = healing.check_token_suffices(summary.auth.enabled, is_certified).err();
@@ -149,12 +170,14 @@ impl Server {
         let mut listed = config.initial_cluster.iter().flat_map(|it| &it.peer_urls).map(ToString::to_string);
         let list_is_missing = config.has_list_for_token()
             && !listed.any(|url| own_urls.contains(&url) || survivors.answering_urls.contains(&url));
+        let has_moved = listed_urls.iter().any(|urls| !urls.iter().any(|url| own_urls.contains(url)));
         RecoveryPlan {
             name: config.name.clone(),
             survivors,
             heals: healing.is_on && config.can_join_by_itself(),
             needed_newcomers: refusal
                 .map(|_| if summary.auth.enabled && !is_certified { "open" } else { "guarded" }),
+            new_url: has_moved.then(|| own_urls.join(",")),
             unlisted_url: own_urls.into_iter().next().filter(|_| list_is_missing),
         }
     }

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The data directory of the package, and that of a member without settings.
-const USUAL_DIRS: [&str; 2] = ["/var/lib/quorate", "default.etcd"];
+/// The data directory of the package.
+pub(super) const PACKAGE_DIR: &str = "/var/lib/quorate";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -22,7 +22,7 @@ pub(super) const NO_DAEMON: &str = "no daemon answers in this data directory. St
 
 #[derive(clap::Args)]
 pub(super) struct DataDirArgs {
-    /// The running member's data directory [default: /var/lib/quorate or ./default.etcd]
+    /// The running member's data directory [default: /var/lib/quorate or ./NAME.etcd]
     #[arg(env = "ETCD_DATA_DIR", value_name = "DATA-DIR")]
     data_dir: Option<PathBuf>,
     /// The data directory as a flag, which overrides the argument and the environment
@@ -32,10 +32,9 @@ pub(super) struct DataDirArgs {
 
 impl DataDirArgs {
     pub(super) fn mailbox(&self) -> Result<Mailbox, Failure> {
-        // `inspect` reports a directory that this user may not write.
-        let usual = || USUAL_DIRS.iter().map(PathBuf::from).find(|dir| dir.exists());
         let given = self.data_dir_flag.as_ref().or(self.data_dir.as_ref());
-        let dir = given.cloned().or_else(usual).ok_or("name the data directory of the member")?;
+        let dir = given.cloned().map_or_else(usual_dir, Ok)?;
+        // This also reports a directory that this user may not write.
         storage::inspect(&dir, None, Audience::Operator)?;
         if !storage::has_member(&dir) {
             return Err(format!(
@@ -46,6 +45,20 @@ impl DataDirArgs {
             .into());
         }
         Ok(Mailbox::new(&dir))
+    }
+}
+
+/// The directory of the package, or else the one that a daemon without `-data-dir` has created here.
+fn usual_dir() -> Result<PathBuf, Failure> {
+    if let Some(dir) = [PACKAGE_DIR, "default.etcd"].map(PathBuf::from).into_iter().find(|dir| dir.exists()) {
+        return Ok(dir);
+    }
+    let names = std::fs::read_dir(".").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let mut dirs = names.map(PathBuf::from).filter(|dir| dir.extension().is_some_and(|end| end == "etcd"));
+    match (dirs.next(), dirs.next()) {
+        (Some(only), None) => Ok(only),
+        _ => Err("name the data directory of the member. By default, it is NAME.etcd in the daemon's working directory"
+            .into()),
     }
 }
 

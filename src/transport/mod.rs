@@ -152,7 +152,7 @@ use serve::Port;
 use shared::{Shared, lock};
 use snapshot::sender::SnapshotSender;
 #[cfg(feature = "server")]
-pub(crate) use verify::OTHER_ADDRESS;
+pub(crate) use verify::{ONE_WAY, OTHER_ADDRESS};
 
 /// The largest request that is not a stream, in bytes.
 const SMALL_REQUEST_BYTES_MAX: usize = 1024;

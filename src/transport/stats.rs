@@ -13,6 +13,8 @@ pub struct PeerStats {
     pub connected_since: Option<SystemTime>,
     /// Since when the peer is connected without a failure. A renewed connection does not change it.
     pub active_since: Option<Instant>,
+    /// Since when all attempts to connect have failed.
+    pub failing_since: Option<Instant>,
     /// The URL of the last connection.
     pub url: Option<String>,
     /// Whether the peer has an open stream to this member.
@@ -104,6 +106,7 @@ pub(super) struct Counters {
 struct State {
     connected_since: Option<SystemTime>,
     active_since: Option<Instant>,
+    failing_since: Option<Instant>,
     url: Option<String>,
     inbound: u32,
     version: Option<String>,
@@ -115,6 +118,12 @@ struct State {
     failures: u64,
 }
 
+impl State {
+    fn disconnect(&mut self) {
+        (self.connected_since, self.active_since, self.round_trip) = (None, None, None);
+    }
+}
+
 /// Upper bound of the length of `State::errors`. Further errors are not logged.
 const ERRORS_MAX: usize = 16;
 
@@ -123,23 +132,25 @@ impl Counters {
         let mut state = lock(&self.state);
         state.connected_since = Some(SystemTime::now());
         state.active_since.get_or_insert_with(Instant::now);
+        state.failing_since = None;
         state.url = Some(url.to_owned());
         state.last_error = None;
         state.errors.clear();
     }
 
+    /// Records that this member no longer wants a connection.
     pub(super) fn closed(&self) {
         let mut state = lock(&self.state);
-        state.connected_since = None;
-        state.active_since = None;
-        state.round_trip = None;
+        state.disconnect();
+        state.failing_since = None;
     }
 
     /// Records why a connection failed or ended. Returns whether to log the error: each error is
     /// logged once until the peer is connected again.
     pub(super) fn failed(&self, error: &str) -> bool {
-        self.closed();
         let mut state = lock(&self.state);
+        state.disconnect();
+        state.failing_since.get_or_insert_with(Instant::now);
         state.failures += 1;
         state.last_error = Some(error.to_owned());
         let is_new = state.errors.len() < ERRORS_MAX && !state.errors.iter().any(|known| known == error);
@@ -177,6 +188,7 @@ impl Counters {
         PeerStats {
             connected_since: state.connected_since,
             active_since: state.active_since,
+            failing_since: state.failing_since,
             url: state.url.clone(),
             inbound: state.inbound > 0,
             version: state.version.clone(),

@@ -30,6 +30,9 @@ use crate::tls::RemoteCertificate;
 /// Part of each error about a member whose own peer URLs are not the listed ones. `quorate status` looks for it.
 pub(crate) const OTHER_ADDRESS: &str = "the member has another address than the cluster lists";
 
+/// Part of the error for a caller that does not answer at its own address. `quorate status` looks for it.
+pub(crate) const ONE_WAY: &str = "a firewall may be open in only one direction";
+
 /// How often this member asks the same peer because of callers.
 const QUESTIONS_PER_SECOND: u32 = 10;
 
@@ -199,7 +202,7 @@ impl Verifier {
             Err(reason) => format!("the member does not answer at its listed address ({reason})"),
         };
         if named == listed {
-            return Err(format!("a firewall may be open in only one direction: {reason}"));
+            return Err(format!("{ONE_WAY}: {reason}"));
         }
         let disagreement = format!("{OTHER_ADDRESS}, {}: {reason}", named.join(","));
         if !named.iter().all(|url| self.may_move_to(incarnation, url)) {

@@ -105,7 +105,7 @@ def lose_quorum(written):
     left = [pod for pod in FIVE_PODS if pod not in lost]
 
     def advice():
-        return re.search(r"run `quorate recover` on ([\w-]+)", attempt("kubectl", "exec", left[-1], "--", "quorate", "status").stdout)
+        return re.search(r"run `quorate recover.*` on ([\w-]+)", attempt("kubectl", "exec", left[-1], "--", "quorate", "status").stdout)
 
     survivor = wait(advice, "the status names a Pod")[1]
     run("kubectl", "exec", survivor, "--", "quorate", "recover", "--yes")

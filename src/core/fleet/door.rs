@@ -253,7 +253,7 @@ impl Door<'_> {
                 "it is closed to newcomers: run `quorate healing --newcomers guarded` as root".to_owned()
             }
             ChangeError::Removed => {
-                "an operator has removed this member: it can join again with an empty data directory"
+                "an operator has removed this member: it can join again after its data directory is moved away"
                     .to_owned()
             }
             other => other.to_string(),

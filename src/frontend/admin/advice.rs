@@ -1,5 +1,6 @@
 //! What each alarm means, and what an operator should do. `quorate status` and the web page both show this table.
 
+use crate::text::quoted;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -47,14 +48,19 @@ pub(crate) fn of_crowded_zone(zone: &str) -> String {
 pub(crate) const USERS_UNKNOWN: &str =
     "this member does not know the users of the cluster yet; /readyz says what it waits for";
 
-/// A member has missed a recovery or its removal, and reaches no member that can prove it.
-pub(crate) const REFUSED: Advice = Advice {
-    meaning: Cow::Borrowed("the cluster runs without this member, and does not take it back"),
-    remedy: Cow::Borrowed(
-        "If a copy of the cluster runs for practice, stop that. Otherwise, do not recover this member, but move its \
-             data away (repair.md).",
-    ),
-};
+/// The meaning of [`of_refusal`]. `quorate status` looks for this text.
+pub(crate) const REFUSED: &str = "the cluster runs without this member, and does not take it back";
+
+/// A member has missed its removal, or a recovery that it cannot tell from one of a copy.
+pub(crate) fn of_refusal(data_dir: &str, heals: bool) -> Advice {
+    let join = if heals { "start it again" } else { "add the machine as a new member" };
+    let remedy = format!(
+        "If a copy of the cluster runs for practice, stop that. Otherwise, do not recover this member: stop its daemon, \
+         move {} away, and {join}. Keep that directory, because it may have the only copy of some writes (repair.md).",
+        quoted(data_dir)
+    );
+    Advice { meaning: REFUSED.into(), remedy: remedy.into() }
+}
 
 /// An operator has forgotten the last step of a runbook for etcd.
 pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
@@ -84,8 +90,8 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
         "DISKFULL" => ("its disk is full", FREE_SPACE),
         "DISKFAILED" => (
             "its data directory is gone, or its disk has failed",
-            "Unless other members are healthy, first run `quorate backup --local --out FILE` on its machine. Its log names \
-             the cause (repair.md).",
+            "Unless other members are healthy, first run `quorate backup --local --out FILE` on its machine. Then repair \
+             its disk, and restart it. Its log names the cause (repair.md).",
         ),
         "QUOTA" => {
             ("the keys have reached the quota", "Delete keys, or raise -quota-backend-bytes on all members.")
@@ -100,18 +106,21 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
             if heals {
                 "Stop it, move its data directory away, and start it again (repair.md)."
             } else {
-                "Remove it with `quorate ctl member remove`, and add it again with an empty directory (members.md)."
+                "Remove it with `quorate ctl member remove`, move its data directory away, and add it again (members.md)."
             },
         ),
         "REMOVED" => (
             "it is no longer a member",
             if heals {
-                "Stop it. To use the machine again, start it with an empty data directory."
+                "Stop it. To use the machine again, move its data directory away, and start it."
             } else {
-                "Stop it. To use the machine again, add it as a new member with an empty directory (members.md)."
+                "Stop it. To use the machine again, move its data directory away, and add it as a new member (members.md)."
             },
         ),
-        "SUSPENDED" => ("it checks whether it still is a member", READ_LOG),
+        "SUSPENDED" => (
+            "it checks whether it still is a member",
+            "Start the other members, so that it can ask them. If this lasts, read its log.",
+        ),
         "OUTDATED" => ("its program is too old", "Install the version of the other members."),
         "SPLIT" => (
             "there is a second cluster with this ID or token",

@@ -15,7 +15,7 @@ use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{is_healthy, readiness};
 use crate::frontend::shared::statistics::counters::{Counters, FAILURE_STATUSES, RequestKind};
-use crate::member::{Member, Summary, TokenProblem, Traffic};
+use crate::member::{Member, Status, Summary, TokenProblem, Traffic};
 use crate::replica::{Condition, MemberInfo};
 use crate::store::ClusterTime;
 use bytes::Bytes;
@@ -62,8 +62,6 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let traffic = app.member.traffic();
     let healing = state.healing_settings();
     let heals = healing.is_on;
-    let is_spare =
-        |member: &Member| heals && state.member_infos.get(&member.id).is_some_and(MemberInfo::is_spare);
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
     let ready_standbys = reserve.filter(|_| heals).map(|reserve| reserve.standbys);
     let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
@@ -82,7 +80,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
     let mistakes = [
         has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
-        app.member.is_refused(&status).then_some(advice::REFUSED),
+        app.member.is_refused(&status).then(|| advice::of_refusal(&app.config.data_dir, heals)),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         token_gone,
         tls_problem.as_deref().map(advice::of_tls_files),
@@ -96,6 +94,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         cluster_id: hex(status.cluster_id),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime: Some(app.started.elapsed().unwrap_or_default().as_secs()),
+        peer_urls: app.config.peer_urls.clone(),
         leader: (status.condition.leader != 0).then(|| hex(status.condition.leader)),
         leader_uptime: status.leader_uptime.as_secs_f64(),
         term,
@@ -103,6 +102,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         applied,
         failures_survived: reserve.map(|reserve| reserve.failures),
         ready_standbys,
+        wanted_voters: heals.then_some(healing.size),
         repairing: outlook
             .as_ref()
             .and_then(|outlook| outlook.safety)
@@ -120,6 +120,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         self_healing: heals,
         awaited_voters: status.awaited_voters.clone(),
+        survivor_dir: (survivor.as_ref() == Some(&status.name)).then(|| app.config.data_dir.clone()),
         survivor,
         token_lost: status.has_lost_token(),
         index: state.index,
@@ -139,7 +140,7 @@ fn document_for(app: &App, caller: Option<CallerStatus>) -> Bytes {
         members: state
             .members
             .values()
-            .map(|member| ListedMember::new(member, is_spare(member), &traffic))
+            .map(|member| ListedMember::new(member, &state, &status, &traffic))
             .collect(),
         caller,
     };
@@ -209,17 +210,21 @@ impl Requests {
 }
 
 impl ListedMember {
-    fn new(member: &Member, is_spare: bool, traffic: &Traffic) -> Self {
-        let peer = traffic.peers.get(&member.id);
+    fn new(member: &Member, state: &Summary, status: &Status, traffic: &Traffic) -> Self {
+        let (peer, info) = (traffic.peers.get(&member.id), state.member_infos.get(&member.id));
+        let silence = status.condition.outlook.as_ref().map(|outlook| outlook.silence_of(member.id));
+        let down_for = silence.filter(|time| !time.is_zero()).max(peer.and_then(|peer| peer.failing_for));
         Self {
             id: hex(member.id),
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
             client_urls: member.client_urls.clone(),
+            zone: info.map_or_default(|info| info.description.zone.clone()),
             is_learner: member.learner,
-            is_spare,
+            is_spare: state.healing_settings().is_on && info.is_some_and(MemberInfo::is_spare),
             connected: peer.map(|peer| peer.connected),
             connection_error: peer.and_then(|peer| peer.last_error.clone()),
+            down_for: down_for.map(|time| time.as_secs()),
             round_trip: peer
                 .filter(|peer| peer.connected && peer.receipts > 0)
                 .map(|peer| peer.latency.last.as_secs_f64()),

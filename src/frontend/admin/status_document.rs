@@ -18,6 +18,9 @@ pub(crate) struct MemberStatus {
     pub cluster_id: String,
     pub version: String,
     pub uptime: Option<u64>,
+    /// Those in the settings of this member. `members` has those that the cluster lists.
+    #[serde(rename = "peerURLs")]
+    pub peer_urls: Vec<String>,
     /// `null` if this member knows no leader.
     pub leader: Option<String>,
     /// How long this member has known the leader.
@@ -29,6 +32,8 @@ pub(crate) struct MemberStatus {
     pub failures_survived: Option<u32>,
     /// The standbys that can take a vote now; `null` also while self-healing is off.
     pub ready_standbys: Option<u32>,
+    /// The number of voters that self-healing aims at; `null` while it is off.
+    pub wanted_voters: Option<usize>,
     /// Whether self-healing is about to replace a voter, or to add one.
     pub repairing: bool,
     /// The same as in `/health`.
@@ -52,6 +57,8 @@ pub(crate) struct MemberStatus {
     pub awaited_voters: Vec<String>,
     /// Without a quorum, the name of the member with the newest log, on which `quorate recover` would work.
     pub survivor: Option<String>,
+    /// The data directory of this member, if it is the `survivor`.
+    pub survivor_dir: Option<String>,
     /// Whether this member leads, and its discovery token belongs to another cluster.
     pub token_lost: bool,
     /// `X-Etcd-Index`.
@@ -127,6 +134,8 @@ pub(crate) struct ListedMember {
     pub peer_urls: Vec<String>,
     #[serde(rename = "clientURLs")]
     pub client_urls: Vec<String>,
+    /// Empty if it has none.
+    pub zone: String,
     #[serde(rename = "isLearner")]
     pub is_learner: bool,
     /// Whether it is a standby that self-healing drops if it is dead.
@@ -137,6 +146,9 @@ pub(crate) struct ListedMember {
     /// Why there is none.
     #[serde(rename = "connectionError")]
     pub connection_error: Option<String>,
+    /// For how long this member has failed to connect to it, or the leader has had no answer from it.
+    #[serde(rename = "downFor")]
+    pub down_for: Option<u64>,
     #[serde(rename = "roundTrip")]
     pub round_trip: Option<f64>,
 }

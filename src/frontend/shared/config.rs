@@ -48,6 +48,10 @@ pub struct ServeConfig {
     pub takes_over: bool,
     /// What the status shows of the cluster secret.
     pub secret_fingerprints: String,
+    /// The peer URLs in the settings of this member. The cluster may list others.
+    pub peer_urls: Vec<String>,
+    /// The absolute path of the data directory, for the advice of the status.
+    pub data_dir: String,
     /// The certificates for connections to an etcd whose keys this cluster takes over.
     pub client_tls: TlsFiles,
     /// Runtime of the core thread, which runs Raft. If set, this thread also serves connections

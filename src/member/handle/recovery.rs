@@ -15,9 +15,16 @@ pub(crate) struct Leftovers {
     pub lost_writes: Vec<String>,
 }
 
+/// What the members have answered before a recovery.
+pub(crate) struct Assessment {
+    pub verdict: Result<Survivors, Obstacle>,
+    /// The peer URLs of this member in its own list of members, and in that of each member that has answered.
+    pub listed_urls: Vec<Vec<String>>,
+}
+
 impl Handle {
     /// Asks all other members, and decides whether this one may continue alone.
-    pub(crate) async fn assess_recovery(&self) -> Result<Result<Survivors, Obstacle>, BackendError> {
+    pub(crate) async fn assess_recovery(&self) -> Result<Assessment, BackendError> {
         let (reply, asked) = oneshot::channel();
         self.send(DriverInput::Surveyed { reply })?;
         let asked = self.answer(asked).await?;
@@ -25,9 +32,15 @@ impl Handle {
         let reports =
             running.alarms.stall.limit(running.peers.reports(&asked)).await?.ok_or(BackendError::Stopped)?;
 
-        let (reply, assessment) = oneshot::channel();
+        let id = self.status().id;
+        let own = self.summary().members.get(&id).map(|member| member.peer_urls.clone());
+        let listed = reports.iter().flat_map(|(_, report)| &report.membership).flat_map(|it| &it.members);
+        let by_others = listed.filter(|member| member.id == id).map(|member| member.peer_urls.clone());
+        let listed_urls = own.into_iter().chain(by_others).collect();
+
+        let (reply, verdict) = oneshot::channel();
         self.send(DriverInput::Assess { reports, reply })?;
-        self.answer(assessment).await
+        Ok(Assessment { verdict: self.answer(verdict).await?, listed_urls })
     }
 
     /// Raises the alarm `SPLIT` for some time, because this member belongs to another founding.

@@ -199,6 +199,7 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
         last_error: stats.last_error.clone(),
         is_calling: stats.inbound,
         connected_for: stats.active_since.map_or_default(|since| since.elapsed()),
+        failing_for: stats.failing_since.map(|since| since.elapsed()),
         receipts: count,
         latency: Latency { last, mean, deviation, min, max },
         round_trips: DurationCounts { buckets: buckets.to_vec(), sum },

@@ -125,9 +125,9 @@ fn leave(answers: &str, context: &DriverContext) {
         answers,
         // The words of etcd, for which Bitnami's scripts wait.
         error = "the member has been permanently removed from the cluster",
-        "this member was removed from its cluster, and stops. To let this machine join again, add it \
-         with `quorate ctl member add`, and start it with an empty data directory and \
-         -initial-cluster-state existing. If the cluster heals itself, the empty directory and the token suffice"
+        "this member was removed from its cluster, and stops. To let this machine join again, move its data \
+         directory away, add it with `quorate ctl member add`, and start it with -initial-cluster-state existing. \
+         If the cluster heals itself, move the directory away, and start it with the token"
     );
     context.alarms.left.cancel();
 }

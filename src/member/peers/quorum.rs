@@ -4,7 +4,7 @@ use super::participation::RECOVERY;
 use crate::member::alarms::LostQuorum;
 use crate::proto::peer::Report;
 use crate::proto::state::Member;
-use crate::replica::{Obstacle, Replica, UNLISTED};
+use crate::replica::{Obstacle, Participation, Replica, UNLISTED};
 
 /// A round takes about two seconds with the default heartbeat interval.
 const ROUNDS_PER_WARNING: u32 = 5;
@@ -26,7 +26,11 @@ impl LeaderlessSurveys {
             &reports.iter().filter(|(id, _)| *id != UNLISTED).chain([&own]).collect::<Vec<_>>(),
         );
         let assessed = replica.assess_recovery(reports);
-        if assessed == Err(Obstacle::Refused) {
+        // An operator has removed this member, or has made a recovery that it does not follow.
+        let mut memberships = reports.iter().flat_map(|(_, report)| &report.membership);
+        let is_left_behind = matches!(replica.participation(), Participation::Suspended(_))
+            && memberships.any(|membership| membership.removed.contains(&id));
+        if is_left_behind || assessed == Err(Obstacle::Refused) {
             return LostQuorum { is_refused: true, ..LostQuorum::default() };
         }
 
@@ -68,7 +72,7 @@ fn warn_of_silence(replica: &Replica) {
         members = urls.join(","),
         "no other member that this one lists answers, and there is no leader. This member keeps its \
          data and waits for one of them. If all their addresses have changed, set -initial-cluster to \
-         the new ones. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
+         the new ones, in place of -discovery. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
          member to it again with `quorate ctl member add`"
     );
 }

@@ -1,17 +1,25 @@
 //! `quorate status`: asks each member for `/v2/status`, and prints a `report`.
 
+mod answer;
+mod lost_leader;
+mod problem;
 mod report;
+mod text;
 
 use super::connection::ConnectionArgs;
 use super::remote::{Remote, Unserved};
 use super::tool::{Failure, Tool, print};
 use crate::net::bootstrap;
+use answer::{Answer, Listed, Silence};
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select, select_ok};
-use report::{Answer, Listed, Report, Silence};
+use report::Report;
 use reqwest::{Method, StatusCode};
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// If a silent member has kept the command waiting for this long, the answers of the others are too old.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Show the members of a cluster, and each problem with its remedy
 #[derive(clap::Parser)]
@@ -34,34 +42,20 @@ impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
         let remote = Remote::new(&self.connection, "/v2/status", "a user")?;
         let asker = Asker { remote, timeout: self.timeout };
-        let given = asker.remote.endpoints();
-        let (mut answers, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
-        for (url, answer) in given.iter().zip(join_all(given.iter().map(|url| asker.ask(url, None))).await) {
-            match answer {
-                Ok(answer) => {
-                    answers.push(answer);
-                    reached.push(url.as_str());
-                }
-                Err(silence) => silences.push(silence),
-            }
-        }
-
-        if let Some(refusal) = silences.iter().find(|silence| silence.needs_login && answers.is_empty()) {
+        let began = Instant::now();
+        let mut round = asker.ask_all(asker.remote.endpoints(), &[]).await;
+        if let Some(refusal) = round.silences.iter().find(|it| it.needs_login && round.answers.is_empty()) {
             return Err(format!("log in with --user NAME and the right password: {}", refusal.reason).into());
         }
 
-        let newest = answers.iter().max_by_key(|answer| (answer.term, answer.applied));
-        let listed = newest.map_or_default(|answer| answer.members.clone());
-        let others = listed.iter().filter(|member| answers.iter().all(|answer| answer.id != member.id));
-        let asking: Vec<_> = others.map(|member| asker.find(member, &reached)).collect();
-        for answer in join_all(asking).await.into_iter().flatten() {
-            match answer {
-                Ok(answer) => answers.push(answer),
-                Err(silence) => silences.push(silence),
-            }
+        // The others may have noticed a failure meanwhile, and may have elected another leader.
+        if !round.silences.is_empty() && began.elapsed() > ANSWER_AGE_MAX {
+            let mut second = asker.ask_all(round.reached, &round.silences).await;
+            second.silences.append(&mut round.silences);
+            round = second;
         }
 
-        let report = Report::new(&listed, &answers, &silences);
+        let report = Report::new(&round.listed, &round.answers, &round.silences);
         print(&if self.json { serde_json::to_string_pretty(&report)? + "\n" } else { report.text() })?;
         if report.healthy { Ok(()) } else { Err("the cluster has a problem".into()) }
     }
@@ -75,15 +69,57 @@ struct Asker {
     timeout: Duration,
 }
 
+/// The result of asking each member once.
+#[derive(Default)]
+struct Round {
+    /// The members in the newest list.
+    listed: Vec<Listed>,
+    answers: Vec<Answer>,
+    silences: Vec<Silence>,
+    /// The endpoints that have answered.
+    reached: Vec<String>,
+}
+
 impl Asker {
+    /// Asks these endpoints, and then the other members that they list, except for the `silent` ones.
+    async fn ask_all(&self, endpoints: Vec<String>, silent: &[Silence]) -> Round {
+        let mut round = Round::default();
+        let answers = join_all(endpoints.iter().map(|url| self.ask(url, None))).await;
+        for (url, answer) in endpoints.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => {
+                    round.answers.push(answer);
+                    round.reached.push(url);
+                }
+                Err(silence) => round.silences.push(silence),
+            }
+        }
+
+        let newest = round.answers.iter().max_by_key(|answer| (answer.term, answer.applied));
+        round.listed = newest.map_or_default(|answer| answer.members.clone());
+        let is_open = |member: &&Listed| {
+            round.answers.iter().all(|answer| answer.id != member.id)
+                && silent.iter().all(|silence| silence.member != member.id)
+        };
+        let asking: Vec<_> =
+            round.listed.iter().filter(is_open).map(|it| self.find(it, &round.reached)).collect();
+        for answer in join_all(asking).await.into_iter().flatten() {
+            match answer {
+                Ok(answer) => round.answers.push(answer),
+                Err(silence) => round.silences.push(silence),
+            }
+        }
+        round
+    }
+
     /// Asks a member at its client URLs, and through the `reached` endpoints in case these do not lead to it.
     /// Returns `None` if there is no way to it.
-    async fn find(&self, member: &Listed, reached: &[&str]) -> Found {
+    async fn find(&self, member: &Listed, reached: &[String]) -> Found {
         // A password must not leave TLS.
         let needs_tls = self.remote.endpoints().iter().all(|url| url.starts_with("https://"));
         let own = member.client_urls.iter().filter(|url| url.starts_with("https://") || !needs_tls);
         let direct = self.ask_any(own.filter(|_| !member.is_private()).map(String::as_str), None);
-        let passed = self.ask_any(reached.iter().copied(), Some(&member.id));
+        let passed = self.ask_any(reached.iter().map(String::as_str), Some(&member.id));
         let is_enough = |direct: &Found| matches!(direct, Some(Ok(answer)) if answer.id == member.id || !member.has_only_local_urls());
 
         // Both run at once, so that a silent member takes the timeout only once.

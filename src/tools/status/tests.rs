@@ -1,6 +1,64 @@
 //! What the status says about each fault.
 
 use super::*;
+use crate::frontend::status_document::MemberStatus;
+use crate::server::{NO_MEMBER_YET, ONE_WAY};
+
+/// Changes the answers of a healthy cluster, which the member `a` leads.
+fn report_after(names: &[&str], fault: impl Fn(&mut Vec<MemberStatus>)) -> Report {
+    let list = |name: &&str| Listed {
+        id: (*name).to_owned(),
+        name: (*name).to_owned(),
+        peer_urls: vec![format!("http://{name}:7001")],
+        connected: Some(true),
+        ..Listed::default()
+    };
+    let listed: Vec<_> = names.iter().map(list).collect();
+    let answer = |own: &Listed| MemberStatus {
+        id: own.id.clone(),
+        name: own.id.clone(),
+        leader: Some("a".to_owned()),
+        healthy: true,
+        members: listed.clone(),
+        ..MemberStatus::default()
+    };
+    let mut answers = listed.iter().map(answer).collect();
+    fault(&mut answers);
+    let answers: Vec<_> = answers.into_iter().map(|status| Answer { status, ..Answer::default() }).collect();
+    Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[])
+}
+
+#[test]
+fn a_firewall_is_blamed_only_if_packets_between_two_running_members_are_lost() {
+    let one_way = format!("{ONE_WAY}: it timed out");
+    for (error, down_for, own_url, is_blamed) in [
+        ("it timed out", 60, "http://b:7001", true),
+        (&one_way, 60, "http://b:7001", true),
+        ("it timed out", 1, "http://b:7001", false),
+        ("it timed out", 60, "http://copy:7001", false),
+        ("the certificate has expired", 60, "http://b:7001", false),
+    ] {
+        let report = report_after(&["a", "b"], |all| {
+            let link = &mut all[0].members[1];
+            (link.connected, link.down_for) = (Some(false), Some(down_for));
+            link.connection_error = Some(error.to_owned());
+            all[1].peer_urls = vec![own_url.to_owned()];
+        });
+        assert!(!report.healthy);
+        assert_eq!(report.text().contains("Open the peer port"), is_blamed, "{}", report.text());
+    }
+}
+
+#[test]
+fn the_margin_counts_only_voters_that_have_answered() {
+    for (answering, margin) in [(5, Some(2)), (4, Some(1)), (3, Some(0)), (2, None)] {
+        let report = report_after(&["a", "b", "c", "d", "e"], |all| {
+            all.truncate(answering);
+            all[0].failures_survived = Some(2);
+        });
+        assert_eq!(report.failures_survived, margin, "{}", report.text());
+    }
+}
 
 #[test]
 fn each_problem_is_named_once() {
@@ -73,8 +131,8 @@ fn each_problem_is_named_once() {
             "no connection to b: no route",
         ),
         (|_| (), ""),
-        (|all| all.truncate(1), "open the peer port"), // it has no client port
-        (|all| hide_b(all, "127.0.0.1", "10.0.0.2"), "open the peer port"),
+        (|all| all.truncate(1), "run it on a"), // it has no client port
+        (|all| hide_b(all, "127.0.0.1", "10.0.0.2"), "run it on a"),
         (|all| hide_b(all, "10.0.0.2", "10.0.0.2"), "check its -advertise-client-urls"),
         (|all| hide_b(all, "127.0.0.1", "127.0.0.1"), "check its -advertise-client-urls"),
         (|all| corrupt_b(all, false), "member remove"),
@@ -95,25 +153,7 @@ fn each_problem_is_named_once() {
         (Vec::clear, "no member answers"),
     ];
     for (fault, expected) in cases {
-        let listed = ["a", "b"].map(|id| Listed {
-            id: id.to_owned(),
-            name: id.to_owned(),
-            connected: Some(true),
-            ..Listed::default()
-        });
-        let answer = |own: &Listed| MemberStatus {
-            id: own.id.clone(),
-            name: own.id.clone(),
-            leader: Some("a".to_owned()),
-            healthy: true,
-            members: listed.to_vec(),
-            ..MemberStatus::default()
-        };
-        let mut answers = listed.iter().map(answer).collect();
-        fault(&mut answers);
-        let answers: Vec<_> =
-            answers.into_iter().map(|status| Answer { status, ..Answer::default() }).collect();
-        let report = Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[]);
+        let report = report_after(&["a", "b"], fault);
         assert_eq!(
             (report.healthy, report.problems.len()),
             (expected.is_empty(), usize::from(!expected.is_empty()))

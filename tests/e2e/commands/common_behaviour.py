@@ -160,6 +160,6 @@ def status(ctx):
     members[2].pause()
     eventually(lambda: shows(f"{members[2].url}: no answer"), 20, "a frozen member")
     members[1].kill()
-    eventually(lambda: shows("no quorum without these voters", f"`quorate recover` on {members[0].name}"), 60, "a lost quorum")
+    eventually(lambda: shows("no quorum without these voters", f"`quorate recover {members[0].data}` on {members[0].name}"), 60, "a lost quorum")
     members[0].kill()
     expect(shows("no member answers"), "a cluster that is gone")

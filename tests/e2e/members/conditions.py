@@ -49,6 +49,7 @@ PROBES = ("/health", "/health?serializable=true", "/readyz?verbose", "/livez", "
 VOLATILE = {
     "version", "uptime", "leaderUptime", "term", "committed", "applied", "index", "keys", "bytes", "usedBytes", "quotaBytes",
     "freeDiskBytes", "connections", "durations", "failed", "revision", "oldestRevision", "historyAge", "roundTrip",
+    "downFor", "survivorDir",
 }  # fmt: skip
 # The metrics whose values are compared too.
 GAUGES = {

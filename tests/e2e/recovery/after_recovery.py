@@ -116,7 +116,7 @@ def other_addresses(ctx):
     fleet.wait_for_voters()
 
     wait_for_status(ctx, fleet.switch_on(lost[0]), "the cluster runs without this member")
-    expect("`quorate recover`" not in status(ctx, lost[0]), "the status advises a recovery")
+    expect("`quorate recover" not in status(ctx, lost[0]), "the status advises a recovery")
     expect_refused(ctx, lost[0], "the cluster runs without this member")
     expect_nobody_follows(lost[:1])
     lost[0].kill()

@@ -111,7 +111,7 @@ def with_a_list(ctx):
     for machine in lost:
         fleet.switch_off(machine, kills=True)
     reconnect(fleet, [behind])
-    wait_for_status(ctx, behind, "`quorate recover` on n[45]")
+    wait_for_status(ctx, behind, "`quorate recover .*` on n[45]")
     survivor = recover_fleet(fleet, lost, [KEY, "/late"])
     expect(survivor in standbys, f"the survivor is {survivor.name}")
 
@@ -140,7 +140,7 @@ def without_healing(ctx):
     # As long as it leads, the survivor would pass its entries on.
     named_survivor(ctx, [survivor])
     behind.start()
-    wait_for_status(ctx, behind, f"`quorate recover` on {survivor.name}")
+    wait_for_status(ctx, behind, f"`quorate recover {survivor.data}` on {survivor.name}")
     expect(named_survivor(ctx, members) is survivor, "the members name different survivors")
 
     quorate(ctx, "recover", survivor.data, code=1, says="there is no terminal")

@@ -29,7 +29,7 @@ def wait_for_status(ctx, machine, pattern):
 
 def named_survivor(ctx, machines):
     """Returns the machine that the status on the first one names."""
-    name = wait_for_status(ctx, machines[0], r"run `quorate recover` on (\w+)")[1]
+    name = wait_for_status(ctx, machines[0], r"run `quorate recover.*` on (\w+)")[1]
     return next(machine for machine in machines if machine.name == name)
 
 
