@@ -29,6 +29,7 @@ class Terminal:
 
     def as_in_manual(self, printed):
         for number, member in enumerate(self.members, 1):
+            printed = printed.replace(f"{member.host}:{member.peer_port}", f"10.0.0.{number}:7001")
             printed = re.sub(rf"\b{member.name}\b", f"n{number}", printed.replace(member.address, f"10.0.0.{number}:4001"))
         return printed.replace(str(self.ctx.dir), "/tmp")
 
