@@ -16,6 +16,14 @@ pub(crate) struct LeaderlessSurveys(u32);
 impl LeaderlessSurveys {
     /// Takes the answers to a complete survey. Logs advice for the operator after every [`ROUNDS_PER_WARNING`] rounds.
     pub(crate) fn note(&mut self, reports: &[(u64, Report)], id: u64, replica: &Replica) -> LostQuorum {
+        // An operator has removed this member, or has made a recovery that it does not follow. This comes first,
+        // because a suspended member may never notice that it has lost its leader.
+        let mut memberships = reports.iter().flat_map(|(_, report)| &report.membership);
+        if matches!(replica.participation(), Participation::Suspended(_))
+            && memberships.any(|membership| membership.removed.contains(&id))
+        {
+            return LostQuorum { is_refused: true, ..LostQuorum::default() };
+        }
         if !replica.has_lost_leader() {
             self.0 = 0;
             return LostQuorum::default();
@@ -26,11 +34,7 @@ impl LeaderlessSurveys {
             &reports.iter().filter(|(id, _)| *id != UNLISTED).chain([&own]).collect::<Vec<_>>(),
         );
         let assessed = replica.assess_recovery(reports);
-        // An operator has removed this member, or has made a recovery that it does not follow.
-        let mut memberships = reports.iter().flat_map(|(_, report)| &report.membership);
-        let is_left_behind = matches!(replica.participation(), Participation::Suspended(_))
-            && memberships.any(|membership| membership.removed.contains(&id));
-        if is_left_behind || assessed == Err(Obstacle::Refused) {
+        if assessed == Err(Obstacle::Refused) {
             return LostQuorum { is_refused: true, ..LostQuorum::default() };
         }
 
