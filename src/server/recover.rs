@@ -90,7 +90,7 @@ impl fmt::Display for RecoveryPlan {
                  away, and start it again. Keep that directory, because it may have the only copy of some writes."
             )?,
             (None, None) => {
-                write!(out, "Each member that reaches {name} moves its data aside, and joins it.")?
+                write!(out, "Each member that reaches {name} moves its data aside, and joins it.")?;
             }
             (None, Some(_)) => write!(
                 out,
