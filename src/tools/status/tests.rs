@@ -67,6 +67,17 @@ fn each_problem_is_named_once() {
         all.truncate(1);
         (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
     }
+    fn lose_b_beside_a_standby(all: &mut Vec<MemberStatus>) {
+        lose_b(all, Some(1));
+        let (id, name, leader) = ("c".to_owned(), "c".to_owned(), Some("a".to_owned()));
+        all[0].members.push(Listed {
+            id: id.clone(),
+            name: name.clone(),
+            is_learner: true,
+            ..Listed::default()
+        });
+        all.push(MemberStatus { id, name, leader, healthy: true, ..MemberStatus::default() });
+    }
     fn wait_for_founders(all: &mut Vec<MemberStatus>) {
         let problems = [("started".to_owned(), "it waits".to_owned())].into();
         *all = vec![MemberStatus { name: "a".to_owned(), problems, ..MemberStatus::default() }];
@@ -92,7 +103,7 @@ fn each_problem_is_named_once() {
             (Some(false), Some(error.to_owned()));
     }
     const ANOTHER: &str = "the other side has another cluster secret; give all machines the same one";
-    let cases: [(Fault, &str); 27] = [
+    let cases: [(Fault, &str); 28] = [
         (|all| fail_link(all, "it timed out"), "a cannot connect to b: it timed out"),
         (
             |all| {
@@ -141,7 +152,9 @@ fn each_problem_is_named_once() {
         (|all| lose_b(all, Some(0)), "start a new machine with the token"),
         (|all| all[0].token_lost = true, "belongs to another cluster"),
         (|all| (all[0].members[1].connected, all[1].uptime) = (Some(false), Some(1)), "has just started"),
-        (|all| lose_b(all, Some(1)), "a standby gets its vote"),
+        (lose_b_beside_a_standby, "a standby gets its vote"),
+        // The leader still counts a standby that has not answered.
+        (|all| lose_b(all, Some(1)), "start a new machine with the token"),
         (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
         (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),
         (|all| all[1].healthy = false, "b is not healthy"),
