@@ -156,10 +156,10 @@ async fn listed_replicas_wait_while_only_one_has_the_backup() {
         members[1..].iter().map(|config| tokio::spawn(Server::start(config.clone()))).collect();
     _ = quorate::internals::tls::provider().install_default();
     for config in &members[1..] {
-        let health = format!("{}/health", config.advertise_client_urls[0]);
+        let readiness = format!("{}/readyz", config.advertise_client_urls[0]);
         eventually("the reason for the wait", async || {
             let Ok(response) =
-                reqwest::Client::builder().no_proxy().build().unwrap().get(&health).send().await
+                reqwest::Client::builder().no_proxy().build().unwrap().get(&readiness).send().await
             else {
                 return false;
             };

@@ -58,7 +58,10 @@ fn member_with(id: u64, state: State) -> Replica {
 
 /// A member that has continued alone after the index 10. The recovery has its id.
 fn survivor(id: u64, invites: bool) -> Replica {
-    let state = state_at(10);
+    survivor_of(state_at(10), id, invites)
+}
+
+fn survivor_of(state: State, id: u64, invites: bool) -> Replica {
     let order = Survivor {
         id,
         peer_urls: vec![],
@@ -522,5 +525,5 @@ fn a_survivor_is_not_alone_by_choice() {
     std::sync::Arc::make_mut(&mut lone.removed).insert(2);
     assert!(lone.is_alone_by_choice());
     assert!(!state_at(10).is_alone_by_choice());
-    assert!(!survivor(1, true).state().is_alone_by_choice());
+    assert!(!survivor_of(super::net::bootstrapped(state_at(10)), 1, true).state().is_alone_by_choice());
 }
