@@ -164,7 +164,7 @@ impl DiscoveryError {
             Self::DuplicateId { id, theirs, ours } => format!(
                 "discovery: found duplicate id {id:x}: it is registered as {theirs:?}, but this member is {ours:?}; \
                  start this member with the registered name and peer URLs, or use a new discovery URL. If its data \
-                 directory is a copy, empty it"
+                 directory is a copy, move it away"
             ),
             Self::DuplicateName { name, id, ours, their_id, theirs } => format!(
                 "discovery: found duplicate name {name:?}: {theirs:?} is registered as {their_id}, and this member is \

@@ -138,7 +138,7 @@ fn a_member_recognizes_its_registration_by_id_and_value() {
         error.to_string(),
         "discovery: found duplicate id b: it is registered as \"x=http://b:1\", but this member is \"b=http://b:1\"; \
          start this member with the registered name and peer URLs, or use a new discovery URL. If its data \
-         directory is a copy, empty it"
+         directory is a copy, move it away"
     );
 }
 

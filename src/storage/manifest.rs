@@ -64,7 +64,7 @@ impl Manifest {
         if manifest.format < FORMAT {
             let reason = format!(
                 "it has format {}, from before the first release, but this version reads format {FORMAT}; remove this \
-                 member from its cluster, delete its data directory and add it again",
+                 member from its cluster, move its data directory away, and add it again",
                 manifest.format
             );
             return Err(StorageError::Unusable { path, reason });

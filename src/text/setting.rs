@@ -55,7 +55,7 @@ impl Remedy {
                 ""
             ),
             Self::Rejoin => text!(
-                "with healthy peers, remove this member from the cluster, delete its data directory and add it again; \
+                "with healthy peers, remove this member from the cluster, move its data directory away, and add it again; \
                  otherwise restore a backup. If this is the last data, `quorate backup --salvage --data-dir DIR --out \
                  FILE` saves what is consistent, and changes nothing. ",
                 ["`quorate -force-new-cluster`", "`Config::force_new_cluster`"],

@@ -164,7 +164,7 @@ fn continue_alone(
         order.name(),
         match order {
             Order::Flag =>
-                "Remove the flag. Before you start another member, empty its data directory and add it \
+                "Remove the flag. Before you start another member, move its data directory away, and add it \
                 with `quorate ctl member add`",
             Order::Command(_) => "The other members give way when they reach it",
         }

@@ -68,7 +68,7 @@ pub enum RestoreError {
     /// Another cluster has formed from the discovery token, or was restored with it.
     #[error(
         "the discovery token belongs to a cluster already. If you have restored the backup on another machine, just start this one: it joins. \
-         Otherwise, stop all machines, empty their data directories, and restore with a new token"
+         Otherwise, stop all machines, move their data directories away, and restore with a new token"
     )]
     TokenTaken,
     /// The data directory cannot be written, or the discovery service does not answer.

@@ -139,8 +139,8 @@ impl Report {
         let reasons: Vec<_> = silences.iter().map(|silence| silence.reason.as_str()).collect();
         let has = |cause| reasons.iter().any(|reason| Cause::of(reason) == cause);
         let remedy = if has(Cause::UsersUnknown) {
-            "It has not got the keys yet, so ask another machine. After a recovery, see \"If the recovered member \
-             is lost\" (repair.md)."
+            "It is starting, or has not got the keys yet. Repeat this command in a few seconds, or ask another machine. \
+             If this lasts after a recovery, see \"If the recovered member is lost\" (repair.md)."
         } else if has(Cause::TooManyConnections) {
             "Find the program that keeps them open, or raise the member's limits (limits.md)."
         } else {
