@@ -1,6 +1,7 @@
 """Brings the README's cluster into each condition that `quorate status` knows, follows the advice, and ends healthy.
 
-`recovery/advised_recovery.py` has the conditions without a leader.
+`recovery/advised_recovery.py` has the conditions without a leader, and `advice_for_rare_faults.py` the rest. No check has the alarm
+OUTDATED, which needs a log entry of a later release.
 """
 
 import glob

@@ -1,10 +1,6 @@
 """The recommended fleet stays one cluster after early starts, images, clones, restores and removals."""
 
-import http.server
 import shutil
-import threading
-import urllib.error
-import urllib.request
 
 from support.addresses import WAITING, expect_one_cluster, right_address, set_flag
 from support.checking import BRIDGE, check, expect, expect_equal
@@ -12,6 +8,7 @@ from support.cluster import can_write
 from support.fleet import NEVER, Fleet, SecretFleet, healing, new_token, wait_for, wait_for_log, wipe
 from support.lost_quorum import status, wait_for_status
 from support.operating import PATIENCE, endpoints, quorate
+from support.public_service import use_public_service
 
 HEALTHY = "The cluster is healthy"
 
@@ -283,36 +280,10 @@ def pasted_restore(ctx):
     fleet.expect_keys(["/saved"], machines)
 
 
-class PublicService(http.server.BaseHTTPRequestHandler):
-    """Passes requests to a service, until it drops the token as discovery.etcd.io does."""
-
-    def answer(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0))) or None
-        code, text = 400, f"unable to {self.command} token\n".encode()
-        if not self.server.has_dropped:
-            request = urllib.request.Request(self.server.target + self.path, body, method=self.command)
-            try:
-                with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
-                    code, text = response.status, response.read()
-            except urllib.error.HTTPError as error:
-                code, text = error.code, error.read()
-        self.send_response(code)
-        self.end_headers()
-        self.wfile.write(text)
-
-    do_GET = do_PUT = answer
-
-    def log_message(self, *_):
-        pass
-
-
 @check("status-with-a-dropped-token", timeout=200)
 def dropped_token(ctx):
     fleet = Fleet(ctx, size=1)
-    public = http.server.ThreadingHTTPServer(("127.0.0.1", 0), PublicService)
-    public.target, public.has_dropped = f"http://{fleet.service.address}", False
-    threading.Thread(target=public.serve_forever, daemon=True).start()
-    fleet.flags[1] = fleet.token.replace(fleet.service.address, f"127.0.0.1:{public.server_port}")
+    public = use_public_service(fleet)
     [member] = fleet.found(1)
     wait_for_status(ctx, member, HEALTHY)
 
