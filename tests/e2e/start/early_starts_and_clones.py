@@ -232,7 +232,7 @@ def save_and_lose(ctx):
     machines = fleet.found(3)
     fleet.write("/saved")
     quorate(ctx, "backup", "--out", backup, *endpoints([fleet.leader()]))
-    token = new_token(ctx, f"http://{fleet.service.address}", 3)
+    fleet.token = token = new_token(ctx, f"http://{fleet.service.address}", 3)
     for machine in machines:
         set_flag(wipe(machine), "-discovery", token)
 
