@@ -9,7 +9,7 @@ import re
 import time
 
 from support import gateway
-from support.checking import BOTH, BRIDGE, check, eventually, expect, expect_equal
+from support.checking import BOTH, BRIDGE, LIBRARIES, check, eventually, expect, expect_equal
 from support.cluster import request
 from support.hosts import Hosts
 from support.operating import metric, shell_settings
@@ -79,7 +79,7 @@ def expect_event(ctx, writer, watchers, when):
         eventually(lambda c=client, w=word: value in printed(c, w), 40, f"{client.name} gets an event {when}", interval=0.2)
 
 
-@check("network-watches-leave-a-cut-off-member", modes=("plain", "users"), timeout=400, needs=[BRIDGE])
+@check("network-watches-leave-a-cut-off-member", modes=("plain", "users"), timeout=400, needs=[BRIDGE, LIBRARIES])
 def watches_leave(ctx):
     """Libraries that resume do so at another member. No library gives up, also if all members are cut off."""
     site = Site(ctx)
