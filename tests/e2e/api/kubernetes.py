@@ -167,7 +167,7 @@ def run_storage_test(ctx, name, server):
 
     def attempt(number):
         if number:
-            ctx.note(f"repeated {server.name}, because an event was late")
+            ctx.note(f"repeated {server.name}, because it was late")
         ctx.wait_healthy([server.start()])
         done = ctx.run(v3_directory() / "kubernetes-storage", "-test.v", f"-test.run=^{name}$", env={"STORE_URL": server.url}, timeout=150)
         server.kill()
@@ -176,6 +176,8 @@ def run_storage_test(ctx, name, server):
         failure = f"{server.name}: {done.stdout[-5000:]}{done.stderr[-2000:]}(end of {server.name})"
         if server.name.startswith("etcd-"):
             expect_unless_busy(not only_late_events(done.stdout), failure)
+            # The tests of bookmarks write until a deadline, and fail if a write is still under way then.
+            expect_unless_busy(not re.search("failed to create pod .*: context deadline exceeded", done.stdout), failure)
         expect(done.returncode == 0 and f"--- PASS: {name} " in done.stdout, failure)
         return re.findall(r"--- (\w+): (\S+)", done.stdout)
 

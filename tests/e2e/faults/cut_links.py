@@ -64,11 +64,11 @@ def expect_as_on_page(ctx, heading, member):
 
     command, shown = re.search(rf"## {heading}\n(?s:.*?)\n    \$ (.+)\n((?:    .+\n)+)", PAGE.read_text()).groups()
     command = command.replace("http://127.0.0.1:4001", member.url)
-    beginnings = [general(line.removesuffix("...")) for line in shown.splitlines()]
+    beginnings = [".*".join(re.escape(general(part)) for part in line.split("...")) for line in shown.splitlines()]
 
     def prints_them():
         lines = ctx.run("sh", "-c", command, env=shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": member.url}).stdout.splitlines()
-        return all(any(general(line).startswith(beginning) for line in lines) for beginning in beginnings)
+        return all(any(re.match(beginning, general(line)) for line in lines) for beginning in beginnings)
 
     eventually(prints_them, 40, f"`{command}` prints {beginnings}", interval=0.5)
 
