@@ -162,21 +162,30 @@ fn text(value: &Value) -> &str {
 fn increment(mut client: Client, at: usize) -> u64 {
     let target = format!("/v2/keys/load/counter/{at}");
     let (mut value, mut index) = (0, 0);
-    while !client.servers.is_stopped() {
+    // Whether a swap without a response may still be applied. At the end, there must be none.
+    let mut may_arrive = false;
+    while may_arrive || !client.servers.is_stopped() {
         let condition = if index == 0 { "prevExist=false".to_owned() } else { format!("prevIndex={index}") };
         let swap = Request::put(&format!("{target}?{condition}"), &format!("value={}", value + 1));
-        if let Some(response) = client.request(&swap) {
-            assert!(response.is_written(), "the index of counter {at} is wrong: {}", response.text());
-            assert!(response.index().unwrap() > index, "indexes never go back");
-            (value, index) = (value + 1, response.index().unwrap());
+        let response = client.request(&swap);
+        if let Some(written) = response.as_ref().filter(|response| response.is_written()) {
+            assert!(written.index().unwrap() > index, "indexes never go back");
+            (value, index, may_arrive) = (value + 1, written.index().unwrap(), false);
         } else {
-            // The write may have been applied, or may still be.
-            std::thread::sleep(Duration::from_millis(500));
             let found = client.read(&format!("{target}?quorum=true")).json();
             let (known, node) = (value, &found["node"]);
             value = node["value"].as_str().map_or(0, |value| value.parse().unwrap());
             index = node["modifiedIndex"].as_u64().unwrap_or(0);
             assert!(value == known || value == known + 1, "counter {at} is {value} after {known}");
+            if let Some(refusal) = response {
+                // Only an earlier swap of this client can have won.
+                assert!(
+                    may_arrive && value > known,
+                    "the index of counter {at} is wrong: {}",
+                    refusal.text()
+                );
+            }
+            may_arrive = value == known;
         }
         std::thread::sleep(PAUSE);
     }
