@@ -160,9 +160,9 @@ def two_copies(ctx):
     def is_named():
         printed = "".join(fleet.status(machine) for machine in fleet.running)
         expect("Open the peer port" not in printed, f"the status blames a firewall:\n{printed}")
-        return "check that no second machine runs with a copy" in printed or not all(copy.alive for copy in copies)
+        return "check that no second machine runs with a copy" in printed
 
-    wait_for(is_named, "the status names the copy, or one of them stops")
+    wait_for(is_named, "the status names the copy")
     min(copies, key=lambda copy: copy.alive).stop(PATIENCE)
     write(leader, KEY)
     fleet.expect_healthy()

@@ -1,6 +1,7 @@
 """A random life of the recommended fleet: overlapping events, while clients work.
 
-A life never destroys a majority of the disks, and starts no second copy of one. So the fleet must heal by itself at its end.
+A life never destroys a majority of the disks, and starts no second copy of one. So the fleet must heal by itself at its end,
+unless it has too few machines, and its status asks for one.
 Each event is a generator, which yields after it has begun, and ends when it is resumed.
 """
 
@@ -24,6 +25,7 @@ VOTE_DELAY, REMOVE_DELAY = 4, 12
 EVENTS_MAX, MACHINES_MAX = 11, 6
 # The exit code after which the daemon's unit stays down.
 NEEDS_OPERATOR = 2
+NEEDS_MACHINE = "start a new machine with the token, which then gets its vote"
 
 
 class Life:
@@ -108,6 +110,11 @@ class Life:
             if not all(machine.healthy() and can_write(machine, "/healed") for machine in self.machines):
                 return False
             voters = self.fleet.voters()
+            # A retired voter keeps its vote while there is no standby.
+            lacks_standby = len(voters) > len(self.machines) and all(machine in voters for machine in self.machines)
+            if lacks_standby and NEEDS_MACHINE in status(self.ctx, self.machines[0]):
+                self.note(f"new machine, as the status advises: {self.add_machine().name}")
+                return False
             return len(voters) >= 3 and all(voter in self.machines for voter in voters)
 
         try:
