@@ -35,7 +35,7 @@ pub(crate) async fn text(app: &App) -> Result<String, String> {
     requests(&mut metrics, &app.counters);
     app.counters.calls.write_metrics(&mut metrics);
     health_checks(&mut metrics, &app.counters);
-    peers(&mut metrics, &app.member.traffic());
+    peers(&mut metrics, app.member.status().id, &app.member.traffic());
     process(&mut metrics, app);
     certificates(&mut metrics, &app.config.listeners.tls_ports);
     app.member.metrics(&mut metrics);
@@ -241,7 +241,11 @@ fn operations(metrics: &mut Metrics, counters: &Counters) {
     }
 }
 
-fn peers(metrics: &mut Metrics, traffic: &Traffic) {
+fn peers(metrics: &mut Metrics, own_id: u64, traffic: &Traffic) {
+    let connections = traffic.peers.iter().map(|(id, peer)| {
+        (vec![("Local", format!("{own_id:x}")), ("Remote", format!("{id:x}"))], f64::from(peer.connected))
+    });
+    metrics.gauges("etcd_network_active_peers", "Whether there is a connection to a peer.", connections);
     let mut counter = |name, label, help, value: fn(&PeerTraffic) -> u64| {
         let samples =
             traffic.peers.iter().map(|(id, peer)| (vec![(label, format!("{id:x}"))], value(peer) as f64));
