@@ -56,7 +56,7 @@ pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
 pub(crate) use running::{
-    RunningCluster, Unregistered, await_token, claim_token, read_token, register_cluster,
+    RunningCluster, Unregistered, await_token, holder_of_token, read_token, register_cluster,
 };
 #[cfg(feature = "server")]
 pub(crate) use service::parse_url;

@@ -12,7 +12,7 @@ use super::registrar::Registrar;
 use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
-use crate::fleet::{Claim, LoneStep, Token, key_url};
+use crate::fleet::{Claim, Holder, Token, key_url};
 use crate::text::setting::Audience;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -52,25 +52,32 @@ pub(crate) async fn read_token(
     attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
-/// Takes an unused token for a cluster with a single member, and returns its size. Returns `None` if it belongs to
-/// another cluster. A claim can be repeated with the same `key`, which the member must have stored. It waits for the service as long as a founder does.
-pub(crate) async fn claim_token(
+/// Returns to whom a token belongs, for the only member of a cluster. With the peer URLs of a `claim`, it first takes an
+/// unused token in the name of the `key`, which the member must have stored. It waits for the service as long as a founder does.
+pub(crate) async fn holder_of_token(
     service: &DiscoveryService,
     cluster_id: ClusterId,
     (cluster, key): (u64, u64),
-    peer_urls: &[String],
-) -> Result<Option<usize>, DiscoveryError> {
+    claim: Option<&[String]>,
+) -> Result<Holder, DiscoveryError> {
     let mut service = Registrar::new(service, Timing::default())?;
     loop {
         let (registry, _) = service.registry().await?;
-        match registry.owner(cluster_id).map_or(Token::Open, Token::Owned).step_for_lone(cluster, key, true) {
-            LoneStep::Continue => return Ok(Some(registry.size)),
+        let size = u32::try_from(registry.size).unwrap_or(u32::MAX);
+        match (registry.owner(cluster_id).map_or(Token::Open, Token::Owned).holder(size, cluster, key), claim)
+        {
+            // A founder has registered with this ID.
+            (Holder::Nobody, Some(_)) if registry.has(cluster) => return Ok(Holder::Other),
             // Another machine may be faster, so only the next read shows the result.
-            LoneStep::Claim if !registry.has(cluster) => {
+            (Holder::Nobody, Some(peer_urls)) => {
                 let urls = [peer_urls, &[key_url(key)]].concat();
                 service.register(cluster, &registration_value(CLUSTER_NAME, &urls)).await?;
             }
-            LoneStep::Claim | LoneStep::Discard | LoneStep::Refuse => return Ok(None),
+            (holder @ Holder::Own { .. }, Some(_)) => {
+                tracing::info!(url = %registry.url, "this member has taken the unused discovery token");
+                return Ok(holder);
+            }
+            (holder, _) => return Ok(holder),
         }
     }
 }

@@ -3,38 +3,38 @@
 use super::config::Config;
 use super::error::StartError;
 use super::fleet::agent::Agent;
-use super::fleet::copies::{self, Own};
+use super::fleet::copies::Own;
 use super::fleet::detour::Detour;
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
-use super::fleet::own_address::{self, OwnAddress};
 use super::fleet::shared_machine::SharedMachine;
-use super::fleet::{addresses, description, door, newcomer, registration, restored};
+use super::fleet::{addresses, description, door, newcomer, registration};
 use super::peer_routes;
 use super::port_settings::{serve_config, texts, transport_config};
 use super::running::{Releases, Server};
+use super::start::bootstrap::Search;
+use super::start::driver::{Checked, Force, Start, Work};
 use super::start::failed_disk::{self, FailedDisk};
 use super::start::force_new_cluster::{self, Order};
 use super::start::listen::{KeptPorts, addresses_of};
-use super::start::lone::{self, Checked};
 use super::start::member::RecoveredMember;
 use super::start::ports::Ports;
-use super::start::restore::{restore_alone, restore_unless_running};
+use super::start::restore::Backup;
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::start::way::Way;
-use super::start::{advertised, bootstrap, follow};
+use super::start::{advertised, follow, lone};
 use super::tasks::Tasks;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
+use crate::member::ServerError;
 use crate::member::driver::input::DriverInput;
 use crate::member::driver::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::{Handle, Leftovers};
 use crate::member::peers::connections::Peers;
 use crate::member::peers::inbox::MemberInbox;
-use crate::member::{ServerError, notes};
-use crate::replica::{HealingSettings, Survivors};
+use crate::replica::Survivors;
 use crate::storage::{DataDir, Identity};
 use crate::system::supervisor::Supervisor;
 use crate::tls::{Listener, Tunnel};
@@ -42,7 +42,7 @@ use crate::transfer::migration;
 use crate::transport::{PeerIdentity, Transport, TransportConfig};
 use axum::Router;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -99,13 +99,18 @@ impl Server {
         follow::prepare(&config, machine)?;
         let mut disk = probe_disk(&config, machine, &purpose).await;
         let mut tls = check(&mut config, warnings, &mut disk).await?;
-        let is_ordinary = matches!(purpose, Purpose::Run | Purpose::AwaitDisk(_));
-        let checked = if is_ordinary { Box::pin(lone::check(&config, &tls)).await? } else { Checked::Own };
-        if checked == Checked::Discarded {
+        let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
+        let force = match purpose {
+            Purpose::Recover(_) => Force::Recovery,
+            _ if has_flag => Force::LeftOver,
+            _ if config.force_new_cluster => Force::Recovery,
+            _ => Force::No,
+        };
+        let checked = Box::pin(Start::check_settings(&config, force, &tls)).await?;
+        if checked.is_discarded {
             disk = FailedDisk::never();
             tls = check(&mut config, Vec::new(), &mut disk).await?;
         }
-        let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
 
         // Listen first: a port in use is the most common mistake, and must be noticed before the
         // member registers at the discovery service.
@@ -125,8 +130,8 @@ impl Server {
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
         let tasks = Tasks { set: http, stop: watch::Sender::new(false) };
         let announced = watch::Sender::new(false);
-        let is_recovery = matches!(purpose, Purpose::Recover(_)) || (config.force_new_cluster && !has_flag);
-        let mut launch = Launch { config, tls, machine, purpose, is_recovery, phase, core, announced, tasks };
+        let mut launch =
+            Launch { config, tls, machine, purpose, force, checked, phase, core, announced, tasks };
 
         // The rest of the start may wait for long, so the client port answers health checks already.
         let jwt = super::preflight::load_jwt(&launch.config)?;
@@ -137,19 +142,10 @@ impl Server {
             let new_forwarder = move || Forwarder::new(&machine, &config, &tls);
             launch.tasks.spawn_until_stopped(detour.run(agent, serving.handle.clone(), new_forwarder));
         }
-        let (data_dir, member) =
+        let (data_dir, member, start) =
             launch.get_data((way, locked), disk, &serving, &peer_listeners, agent.as_ref()).await?;
-        if launch.is_recovery {
-            own_address::note_recovery(&launch.config, &data_dir, &member.identity.peer_urls);
-        } else {
-            Box::pin(copies::check_no_original(&launch.config, &launch.tls, &member)).await?;
-        }
-        if !matches!(checked, Checked::Unanswered(_)) {
-            lone::note_settings(&launch.config, &data_dir);
-        }
         launch.report_leftovers(&serving.handle, has_flag)?;
-        let origin = Origin::of(&launch.config, &data_dir, &member.identity)?;
-        let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &origin)?;
+        let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &start)?;
 
         let identity = member.identity.clone();
         let StartedMember { identity: peer_identity, inbox, driver, linger, peers, threads } =
@@ -163,10 +159,10 @@ impl Server {
             inbox,
         )?);
         peers.set_hints(addresses::initial_cluster(&launch.config, &serving.handle.summary().members));
-        let signals = launch.start_tasks(&serving.handle, identity, origin, agent, &peers, &driver);
+        let signals = launch.start_tasks(&serving.handle, identity, start, agent, &peers, &driver);
 
-        let Launch { config, tls, mut tasks, .. } = launch;
-        if let Checked::Unanswered(urls) = checked {
+        let Launch { config, tls, checked, mut tasks, .. } = launch;
+        if let Some(urls) = checked.unanswered {
             let (handle, driver) = (serving.handle.clone(), driver.clone());
             tasks.spawn_until_stopped(lone::keep_asking(config.clone(), tls.clone(), urls, handle, driver));
         }
@@ -203,8 +199,8 @@ struct Launch<'a> {
     tls: TlsPorts,
     machine: &'a SharedMachine,
     purpose: Purpose,
-    /// The operator makes this member a cluster of its own, so it may be a copy of one that runs.
-    is_recovery: bool,
+    force: Force,
+    checked: Checked,
     phase: watch::Sender<String>,
     /// The runtime of the core thread.
     core: tokio::runtime::Handle,
@@ -226,27 +222,8 @@ struct Serving {
     tunnels: mpsc::Sender<Tunnel>,
 }
 
-/// How the data of a member began and where it ran, as far as self-healing depends on it.
-struct Origin {
-    address: OwnAddress,
-    first_settings: Option<HealingSettings>,
-    /// The size of a token that the member has just taken.
-    token_size: Option<u32>,
-    dir: Weak<DataDir>,
-}
-
-impl Origin {
-    fn of(config: &Config, dir: &Arc<DataDir>, identity: &Identity) -> Result<Self, StartError> {
-        let is_founder = notes::is_founded_by_token(dir)?;
-        let is_restored = restored::is_restored_for_fleet(config, dir)?;
-        Ok(Self {
-            address: OwnAddress::new(config, dir, &identity.peer_urls),
-            token_size: notes::token_size(dir)?,
-            dir: Arc::downgrade(dir),
-            first_settings: config.first_healing_settings(is_founder || is_restored),
-        })
-    }
-}
+/// The directory, its data, and the rest of the start.
+type Opened = (Arc<DataDir>, RecoveredMember, Start);
 
 /// The signals between a server and its background tasks.
 struct Signals {
@@ -310,7 +287,7 @@ impl Launch<'_> {
         serving: &Serving,
         peer_listeners: &[Listener],
         agent: Option<&Agent>,
-    ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
+    ) -> Result<Opened, StartError> {
         loop {
             if disk.has_problem() {
                 let _answering = newcomer::serve(self.machine, &self.config, peer_listeners)?;
@@ -339,8 +316,8 @@ impl Launch<'_> {
         serving: &Serving,
         peer_listeners: &[Listener],
         agent: Option<&Agent>,
-    ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
-        let Self { config, tls, phase, tasks, purpose, .. } = self;
+    ) -> Result<Opened, StartError> {
+        let Self { config, phase, tasks, purpose, .. } = self;
         let seeks = matches!(way, Way::Seek | Way::Restore(_));
         let is_newcomer = config.can_join_by_itself() && (seeks || *purpose == Purpose::Forward);
         let _answering =
@@ -350,8 +327,56 @@ impl Launch<'_> {
             let until_served = forwarder.await_place(agent, serving.handle.clone(), phase).await?;
             tasks.spawn_until_stopped(until_served);
         }
-        let opening = Opening { config, purpose: purpose.clone(), locked, peer_listeners, tls, agent, phase };
-        open_data(way, opening, tasks).await
+        Box::pin(self.open_data(way, locked, peer_listeners, agent)).await
+    }
+
+    /// Takes over from an etcd, restores a backup, recovers the member's own data, or forms a cluster. The directory of
+    /// an etcd is not `locked`, because it stays unchanged until the takeover.
+    #[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
+    async fn open_data(
+        &mut self,
+        way: Way,
+        locked: Option<DataDir>,
+        peer_listeners: &[Listener],
+        agent: Option<&Agent>,
+    ) -> Result<Opened, StartError> {
+        let Self { config, tls, phase, tasks, purpose, force, checked, .. } = self;
+        let mut work = Work { tls: Some(tls), search: Some(Search { tls, agent, phase }), ..Work::default() };
+        let dir = match (way, locked) {
+            (_, Some(dir)) if let Purpose::Recover(survivors) = purpose => {
+                // A recovery never creates a member.
+                super::start::bootstrap::identity_of(&dir)?;
+                work.order = Some(Order::Command(survivors));
+                dir
+            }
+            (Way::ForceNewCluster, Some(dir)) => {
+                work.order = Some(Order::Flag);
+                dir
+            }
+            (Way::Restore(file), Some(dir)) => {
+                work.backup = Some(Backup::of_start(config, file)?);
+                dir
+            }
+            (_, Some(dir)) => dir,
+            #[cfg(feature = "server")]
+            (Way::TakeOver(log), None) => {
+                let (dir, member, lock) =
+                    Box::pin(takeover::run(config, peer_listeners, tls, phase, log)).await?;
+                // An etcd that was started before the takeover may still wait for the lock of its database.
+                tasks.spawn_until_stopped(hold(lock));
+                work.member = Some(member);
+                dir
+            }
+            _ => unreachable!("only the program takes over, and every other start locks its directory"),
+        };
+
+        let dir = Arc::new(dir);
+        let mut start = Start::load(config, *force, &dir, checked)?;
+        let member = start.open(&dir, work).await?;
+        #[cfg(feature = "server")]
+        keep_etcd_out(config, &dir);
+        note_start(config, &dir)?;
+        Ok((dir, member, start))
     }
 
     /// Lets the status name a flag or old data that the operator should remove.
@@ -372,7 +397,7 @@ impl Launch<'_> {
         handle: &Handle,
         dir: &Arc<DataDir>,
         member: &RecoveredMember,
-        origin: &Origin,
+        start: &Start,
     ) -> Result<Router, StartError> {
         let routes = Router::new();
         #[cfg(feature = "server")]
@@ -382,7 +407,7 @@ impl Launch<'_> {
             handle.clone(),
             &self.config,
             founder,
-            origin.first_settings.is_some(),
+            start.first_healing_settings().is_some(),
             self.announced.subscribe(),
         );
         Ok(routes.merge(peer_routes::routes(handle.clone())).merge(door))
@@ -416,30 +441,21 @@ impl Launch<'_> {
         &mut self,
         handle: &Handle,
         identity: Identity,
-        Origin { address, mut first_settings, token_size, dir }: Origin,
+        start: Start,
         agent: Option<Agent>,
         peers: &Peers,
         driver: &mpsc::Sender<DriverInput>,
     ) -> Signals {
-        let Self { config, tasks, is_recovery, .. } = self;
+        let Self { config, tasks, force, .. } = self;
         if self.machine.lock().has_served() {
             handle.end_probation();
         }
 
         // The entry of this member, and the token.
         let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
-        if let Some(size) = token_size {
-            tasks.spawn_until_stopped(restored::configure(handle.clone(), dir, size, first_settings.take()));
-        }
         let (announced, sender) = (self.announced.subscribe(), self.announced.clone());
-        let described = description::keep_described(
-            config.clone(),
-            handle.clone(),
-            first_settings,
-            address,
-            sender,
-            driver.clone(),
-        );
+        let described =
+            description::keep_described(config.clone(), handle.clone(), start, sender, driver.clone());
         // The task would contradict a member that says that it stops.
         let described = departing.clone().run_until_cancelled_owned(Box::pin(described));
         tasks.spawn_until_stopped(async move {
@@ -470,7 +486,7 @@ impl Launch<'_> {
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
         tasks.close_ports_after_end(handle);
         let (peers, driver, stop) = (peers.clone(), driver.clone(), tasks.stop.subscribe());
-        let own = Own { introduced, replaced, is_recovered: *is_recovery };
+        let own = Own { introduced, replaced, is_recovered: *force == Force::Recovery };
         tasks.start(addresses::find_members(config.clone(), handle.clone(), peers, driver, own, stop));
         Signals {
             announced,
@@ -521,57 +537,6 @@ fn lock_and_choose(config: &Config) -> Result<(Way, Option<DataDir>), StartError
         way @ Way::TakeOver(_) => (way, None),
         way => (way, Some(dir)),
     })
-}
-
-/// What a start needs to get the state of its member.
-struct Opening<'a> {
-    config: &'a Config,
-    purpose: Purpose,
-    /// `None` for the directory of an etcd, which stays unchanged until the takeover.
-    locked: Option<DataDir>,
-    peer_listeners: &'a [Listener],
-    tls: &'a TlsPorts,
-    agent: Option<&'a Agent>,
-    phase: &'a watch::Sender<String>,
-}
-
-/// Takes over from an etcd, restores a backup, recovers the member's own data, or forms a cluster.
-#[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
-async fn open_data(
-    way: Way,
-    Opening { config, purpose, locked, peer_listeners, tls, agent, phase }: Opening<'_>,
-    tasks: &mut Tasks<'_>,
-) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
-    let order =
-        if let Purpose::Recover(survivors) = &purpose { Some(Order::Command(survivors)) } else { None };
-    let (member, data_dir) = match (way, locked) {
-        (_, Some(dir)) if order.is_some() => (bootstrap::reopen(config, &dir, order)?, dir),
-        (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, None)?, dir),
-        (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, Some(Order::Flag))?, dir),
-        (Way::Restore(file), Some(dir)) if config.force_new_cluster => {
-            (restore_alone(config, &dir, &file)?, dir)
-        }
-        (Way::Restore(file), Some(dir)) => {
-            (Box::pin(restore_unless_running(config, &dir, &file, tls, agent, phase)).await?, dir)
-        }
-        (Way::Join | Way::Found | Way::Seek, Some(dir)) => {
-            (bootstrap::create_member(config, &dir, tls, agent, phase).await?, dir)
-        }
-        #[cfg(feature = "server")]
-        (Way::TakeOver(log), None) => {
-            let (dir, member, lock) =
-                Box::pin(takeover::run(config, peer_listeners, tls, phase, log)).await?;
-            // An etcd that was started before the takeover may still wait for the lock of its database.
-            tasks.spawn_until_stopped(hold(lock));
-            (member, dir)
-        }
-        _ => unreachable!("only the program takes over, and every other start locks its directory"),
-    };
-
-    #[cfg(feature = "server")]
-    keep_etcd_out(config, &data_dir);
-    note_start(config, &data_dir)?;
-    Ok((Arc::new(data_dir), member))
 }
 
 /// Updates the small files of a member whose data is open.

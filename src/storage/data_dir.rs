@@ -169,6 +169,13 @@ impl DataDir {
         files::write_atomically(&self.note_path(name)?, bytes)
     }
 
+    /// Lets a note replace another one, durably and atomically.
+    pub(crate) fn rename_note(&self, name: &str, new_name: &str) -> Result<(), StorageError> {
+        let path = self.note_path(name)?;
+        fs::rename(&path, self.note_path(new_name)?).context("renaming", &path)?;
+        files::sync_parent(&path)
+    }
+
     /// Removes a note durably. Succeeds if it does not exist.
     pub fn remove_note(&self, name: &str) -> Result<(), StorageError> {
         let path = self.note_path(name)?;

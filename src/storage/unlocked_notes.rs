@@ -15,10 +15,12 @@ impl UnlockedNote {
 
     /// Returns `None` if the note does not exist, or has another content than JSON of this type.
     pub(crate) fn read<T: serde::de::DeserializeOwned>(&self) -> Result<Option<T>, StorageError> {
-        if !self.exists() {
-            return Ok(None);
-        }
-        Ok(files::read_verified(&self.0, "delete it")?.and_then(|json| serde_json::from_slice(&json).ok()))
+        Ok(self.bytes()?.and_then(|json| serde_json::from_slice(&json).ok()))
+    }
+
+    /// Returns `None` if the note does not exist.
+    pub(crate) fn bytes(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        if self.exists() { files::read_verified(&self.0, "delete it") } else { Ok(None) }
     }
 
     pub(crate) fn exists(&self) -> bool {

@@ -69,17 +69,15 @@ fn the_only_founder_of_a_token_is_no_problem() {
     let (id, url) = (member_id(&[&member.peer_url], &token), &member.peer_url);
     let key = format!("{}/{id:x}", token.strip_prefix(&service.client_url).unwrap());
     assert!(service.connect().put(&key, &format!("value=founder%3D{url}")).unwrap().is_written());
-    for has_note in [true, false] {
+    for _ in 0..2 {
         member.start(&token, &["--self-healing=false", "--election-timeout=1000"]);
         member.wait_until("its start", || member.process.log_text().contains("ready to serve"));
         wait_for_no_problem(&member);
         member.stop();
         assert!(!member.process.log_text().contains("begins again"));
 
-        // The directories of etcd and of early releases lack these notes.
-        std::fs::remove_file(member.data_dir.join("member/notes/bootstrap-settings")).unwrap();
-        let removed = std::fs::remove_file(member.data_dir.join("member/notes/founded-by-token"));
-        assert_eq!(removed.is_ok(), has_note);
+        // The directories of etcd and of early releases have no notes.
+        std::fs::remove_dir_all(member.data_dir.join("member/notes")).unwrap();
         std::fs::remove_file(&member.process.log).unwrap();
     }
 }

@@ -72,6 +72,14 @@ impl<A: Copy + PartialEq> AddressChoice<A> {
         self.has_worked
     }
 
+    /// Forgets that the address has worked. The only member reaches its cluster with any address, so its last start
+    /// proves nothing. But the survivor of a recovery must stay where the lost members look for it.
+    pub fn doubt_if_alone(&mut self, now: Duration, is_alone_by_choice: bool) {
+        if self.has_worked && is_alone_by_choice {
+            *self = Self::new(now, self.current, false);
+        }
+    }
+
     /// `is_called` says that a member has a connection to this machine.
     pub fn check(&mut self, now: Duration, is_called: bool, has_address: impl Fn(A) -> bool) -> Check<A> {
         self.is_missing = !has_address(self.current);

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 /// What a machine knows about itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyOwner {
     /// The name of its member.
     pub name: String,

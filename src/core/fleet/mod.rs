@@ -11,7 +11,7 @@
 //! | has no data | a member that admits it | a newcomer, and then a member |
 //! | has no data | a full cluster | a forwarder, after its [probation](crate::replica::Probation) |
 //! | has no data | no member, although it knows that the cluster has formed | nothing: it gives up |
-//! | has begun alone, and then gets a token | see [`LoneStep`] | a machine without data, the owner of the token, or nothing |
+//! | has begun alone, and then gets a token | see [`start::step`] | a machine without data, the owner of the token, or nothing |
 //! | has data | a leader | a member |
 //! | has data | no leader, but a member that lists it again | a member that returns |
 //! | has data | no leader, but a full cluster | a forwarder, after its probation |
@@ -38,6 +38,9 @@ mod protocol;
 mod readiness;
 mod route;
 mod seeker;
+pub mod start;
+#[cfg(test)]
+mod start_tests;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -51,4 +54,4 @@ pub use protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 pub use readiness::{MemberStart, Readiness, StartSignal};
 pub use route::{ClientPath, Route};
 pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Settings};
-pub use token::{Claim, LoneStep, Token, TokenOwner, is_key_url, key_url};
+pub use token::{Claim, Holder, Token, TokenOwner, is_key_url, key_url};

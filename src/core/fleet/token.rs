@@ -90,41 +90,39 @@ impl Token {
     }
 }
 
-/// What the only member of a cluster does when it gets a token, or is restored with one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoneStep {
-    /// The token is its own, so it runs.
-    Continue,
-    /// It has never stored anything, so it deletes its data directory and begins as a new machine.
-    Discard,
-    /// It registers its cluster, and reads the token again.
-    Claim,
-    /// It keeps its data, and does not run.
-    Refuse,
+/// To whom a token belongs, for the only member of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Holder {
+    /// It is unused.
+    Nobody,
+    /// It belongs to this very data directory.
+    Own {
+        /// The number of voters that the token asks for.
+        size: u32,
+    },
+    /// It belongs to another cluster, or the service does not know it.
+    Other,
 }
 
 impl Token {
-    /// Decides for the only member of `cluster`, whose key has this fingerprint.
+    /// Judges a token of this `size` for the only member of `cluster`, whose key has this fingerprint.
     #[must_use]
-    pub fn step_for_lone(&self, cluster: u64, key: u64, has_data: bool) -> LoneStep {
-        let is_own = |owner: &TokenOwner| {
-            owner.id == cluster
-                && (!owner.founders.is_empty()
-                    || owner.present_urls.iter().flatten().any(|url| *url == key_url(key)))
-        };
+    pub fn holder(&self, size: u32, cluster: u64, key: u64) -> Holder {
+        let names_key =
+            |owner: &TokenOwner| owner.present_urls.iter().flatten().any(|url| *url == key_url(key));
         match self {
-            Self::Owned(owner) if is_own(owner) => LoneStep::Continue,
-            _ if !has_data => LoneStep::Discard,
-            Self::Open => LoneStep::Claim,
-            Self::Owned(_) | Self::Missing(_) => LoneStep::Refuse,
+            Self::Open => Holder::Nobody,
+            Self::Owned(owner) if owner.id == cluster && (names_key(owner) || !owner.founders.is_empty()) => {
+                Holder::Own { size }
+            }
+            Self::Owned(_) | Self::Missing(_) => Holder::Other,
         }
     }
 }
 
 #[cfg(test)]
 #[test]
-fn a_lone_member_runs_only_with_its_own_token() {
-    use LoneStep::{Claim, Continue, Discard, Refuse};
+fn only_a_key_or_a_place_among_the_founders_grants_a_token() {
     let owned = |id, is_founded: bool, urls: &str| {
         let founders = is_founded.then(|| (1, Default::default())).into_iter().collect();
         Token::Owned(TokenOwner {
@@ -136,17 +134,16 @@ fn a_lone_member_runs_only_with_its_own_token() {
     let [own, twin] = [1, 2].map(|key| format!("address {}", key_url(key)));
     let Token::Owned(owner) = owned(7, false, &own) else { unreachable!() };
     assert_eq!(owner.peer_urls(), ["address"], "nobody calls a key");
-    for (token, without_data, with_data) in [
-        (Token::Open, Discard, Claim),
-        (Token::Missing(String::new()), Discard, Refuse),
-        (owned(7, false, &own), Continue, Continue),
-        (owned(7, true, "earlier"), Continue, Continue),
-        (owned(8, false, &own), Discard, Refuse),
-        (owned(8, true, &own), Discard, Refuse),
-        (owned(7, false, "address"), Discard, Refuse),
-        (owned(7, false, &twin), Discard, Refuse),
+    for (token, holder) in [
+        (Token::Open, Holder::Nobody),
+        (Token::Missing(String::new()), Holder::Other),
+        (owned(7, false, &own), Holder::Own { size: 3 }),
+        (owned(7, true, "earlier"), Holder::Own { size: 3 }),
+        (owned(8, false, &own), Holder::Other),
+        (owned(8, true, &own), Holder::Other),
+        (owned(7, false, "address"), Holder::Other),
+        (owned(7, false, &twin), Holder::Other),
     ] {
-        let steps = [false, true].map(|has_data| token.step_for_lone(7, 1, has_data));
-        assert_eq!(steps, [without_data, with_data], "{token:?}");
+        assert_eq!(token.holder(3, 7, 1), holder, "{token:?}");
     }
 }

@@ -97,7 +97,9 @@ pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster}
 pub use state::records::{membership as membership_record, node_pages};
 pub use state::records_v3::head as v3_head;
 pub use state::v3::V3_VERSION;
-pub use state::version::{BASELINE_VERSION, COMMAND_VERSION, CommandVersions, Unreadable};
+pub use state::version::{
+    BASELINE_VERSION, COMMAND_VERSION, CommandVersions, START_RECORD_VERSION, Unreadable,
+};
 pub use step::Replica;
 pub use step::condition::Condition;
 pub use step::snapshots::DroppedKeys;

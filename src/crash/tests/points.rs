@@ -73,6 +73,7 @@ pub const POINTS: &[(&str, &[Phase])] = &[
     ("discover.registered", &[Discovering]),
     ("discover.found", &[Discovering]),
     ("stand-by.asked", &[StandingBy]),
+    ("start.recorded", &[Joining, Discovering, StandingBy]),
     ("begin.checkpointed", &[Forming, Joining, Discovering, StandingBy]),
     ("begin.reset", &[Forming, Joining, Discovering, StandingBy]),
     ("begin.identified", &[Forming, Joining, Discovering, StandingBy]),

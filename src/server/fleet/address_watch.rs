@@ -57,11 +57,8 @@ impl AddressWatch {
             if let Some(listed) = with_own_entry(config) {
                 return listed;
             }
-            // The only member reaches its cluster with any address, so its last start proves nothing. But the
-            // survivor of a recovery must stay where the lost members look for it.
-            if choice.has_worked() && member.is_some_and(|member| member.summary().is_alone_by_choice) {
-                *choice = AddressChoice::new(self.machine.now(), current, false);
-            }
+            let is_alone = member.is_some_and(|member| member.summary().is_alone_by_choice);
+            choice.doubt_if_alone(self.machine.now(), is_alone);
             let forwards = self.machine.lock().route().is_some_and(|route| route.path.is_usable());
             let is_called =
                 member.is_some_and(|member| member.traffic().peers.values().any(|peer| peer.is_calling));

@@ -3,13 +3,13 @@
 //! Other voters refuse a copy. Nobody refuses a copy of the only voter, and each has a quorum, so that voter looks for its
 //! copy: before it serves, and later, because the other one may have been out of reach. The process that started later stops.
 
-use super::own_address::has_one_voter;
+use super::description::has_one_voter;
 use crate::discovery;
 use crate::fleet::urls_of_original;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
-use crate::member::{ServerError, StopCause, ids, notes};
+use crate::member::{ServerError, StopCause, ids};
 use crate::net::local_addresses::has_address;
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
@@ -29,12 +29,14 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// How long a start waits for the token and its addresses. A member must start without its discovery service.
 const TOKEN_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Fails if the only voter still answers at its earlier address, or at one that its token lists.
-pub(crate) async fn check_no_original(
+/// Returns an error if the only voter still answers at an `earlier` address, or at one that its token lists.
+pub(crate) async fn find_original(
     config: &Config,
     tls: &TlsPorts,
     member: &RecoveredMember,
-) -> Result<(), StartError> {
+    earlier: Vec<String>,
+    asks_token: bool,
+) -> Option<StartError> {
     let RecoveredMember { identity, recovered, .. } = member;
     let (id, state, present) = (identity.member_id, &recovered.state, config.own_peer_urls());
     let (own, transport) = (peer_identity(config, identity), transport_config(config, tls));
@@ -46,17 +48,13 @@ pub(crate) async fn check_no_original(
         find_copy(&own, 0, &transport, &urls).await
     };
 
-    let earlier = notes::last_peer_urls(&config.data_dir()).unwrap_or_else(|| identity.peer_urls.clone());
     let at_token = async {
-        let service = config.discovery_service().filter(|_| state.membership.voters == [id])?;
+        let service = config.discovery_service().filter(|_| asks_token && state.membership.voters == [id])?;
         let token = discovery::read_token(&service, ids::cluster_id, config.audience).await.ok()?;
         ask(token.urls_of(identity.cluster_id)).await
     };
     let (at_earlier, at_token) = tokio::join!(ask(earlier), timeout(TOKEN_PATIENCE, Box::pin(at_token)));
-    match at_earlier.or(at_token.ok().flatten()) {
-        Some(FoundCopy { url, .. }) => Err(StartError::Copied { id, url }),
-        None => Ok(()),
-    }
+    at_earlier.or(at_token.ok().flatten()).map(|FoundCopy { url, .. }| StartError::Copied { id, url })
 }
 
 /// What tells a member where a copy of it may run.

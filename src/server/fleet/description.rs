@@ -1,10 +1,11 @@
 //! Keeps the entry of this member in the list of its cluster right.
 
-use super::own_address::OwnAddress;
+use crate::member::Summary;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::replica::{HealingSettings, MemberChange};
 use crate::server::config::Config;
+use crate::server::start::driver::Start;
 use crate::server::start::ignored_backup;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -16,20 +17,32 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The same while something is missing.
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Announces and describes this member, and does so again when the cluster lacks that. Gives the `first`
-/// settings to a cluster that has none. Sets `announced` when the cluster knows this process.
-pub(crate) async fn keep_described(
+/// Announces and describes this member, and finishes its `start`. Sets `announced` when the cluster knows this process.
+pub(in crate::server) async fn keep_described(
     config: Config,
     handle: Handle,
-    first: Option<HealingSettings>,
-    address: OwnAddress,
+    mut start: Start,
     announced: watch::Sender<bool>,
     driver: mpsc::Sender<DriverInput>,
 ) {
-    let announce = || handle.announce(config.name.clone(), config.announced_client_urls());
-    announce().await;
+    announce(&config, &handle).await;
     ignored_backup::check_cluster(&config, &handle, &driver).await;
-    address.update_if_alone(&handle).await;
+    start.update_address(&handle).await;
+    let first = if start.resizes() { None } else { start.first_healing_settings() };
+    tokio::join!(start.finish(&handle), describe(&config, &handle, first, &announced));
+}
+
+async fn announce(config: &Config, handle: &Handle) {
+    handle.announce(config.name.clone(), config.announced_client_urls()).await;
+}
+
+/// Describes this member whenever the cluster lacks that. Gives the `first` settings to a cluster that has none.
+async fn describe(
+    config: &Config,
+    handle: &Handle,
+    first: Option<HealingSettings>,
+    announced: &watch::Sender<bool>,
+) {
     let (id, description) = (handle.status().id, config.description());
     loop {
         let summary = handle.summary();
@@ -37,7 +50,7 @@ pub(crate) async fn keep_described(
         let first = first.filter(|_| summary.healing.is_none());
         let change = if own.is_some_and(|own| own.command_version == 0) {
             // It has returned after it was dropped.
-            announce().await;
+            announce(config, handle).await;
             continue;
         } else if let Some(settings) = first.filter(|_| !summary.is_founding) {
             Some(MemberChange::Configure { id, settings, only_if_unset: true })
@@ -56,4 +69,40 @@ pub(crate) async fn keep_described(
         announced.send_if_modified(|known| !std::mem::replace(known, true));
         sleep(if is_settled { INTERVAL } else { SHORT_INTERVAL }).await;
     }
+}
+
+/// Changes the listed peer URLs of this member, and returns whether that has succeeded.
+pub(in crate::server) async fn propose_move(handle: &Handle, listed: &[String], present: &[String]) -> bool {
+    let (old, new) = (listed.join(","), present.join(","));
+    let change = MemberChange::Move { id: handle.status().id, peer_urls: present.to_vec() };
+    if let Err(error) = handle.change_members(change).await {
+        tracing::warn!(old, new, %error, "cannot update the peer URLs of this member: restart it to try again");
+        return false;
+    }
+    tracing::info!(old, new, "this member has moved: updated its peer URLs");
+    true
+}
+
+/// Gives the cluster the `size` of the token that it has taken, because its only member cannot know that from the number of
+/// voters. A cluster without settings also gets the `first` ones.
+pub(in crate::server) async fn resize(handle: &Handle, size: u32, first: Option<HealingSettings>) {
+    loop {
+        let summary = handle.summary();
+        if !summary.is_founding {
+            let Some(settings) = summary.healing.map_or(first, |_| Some(HealingSettings::default())) else {
+                return;
+            };
+            let settings =
+                HealingSettings { size: first.and_then(|first| first.size).or(Some(size)), ..settings };
+            let change = MemberChange::Configure { id: handle.status().id, settings, only_if_unset: false };
+            if handle.change_members(change).await.is_ok() {
+                return;
+            }
+        }
+        sleep(SHORT_INTERVAL).await;
+    }
+}
+
+pub(in crate::server) fn has_one_voter(summary: &Summary) -> bool {
+    summary.member_infos.values().filter(|member| !member.standby).count() == 1
 }

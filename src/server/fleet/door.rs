@@ -1,7 +1,7 @@
 //! Answers the machines that ask for a place on the peer port. [`Door`] decides.
 
+use super::description::has_one_voter;
 use super::founder::Founder;
-use super::own_address::has_one_voter;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Door, JoinAnswer, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;

@@ -10,11 +10,9 @@
 //! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `detour` | does the same while the storage of the member fails |
-//! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
+//! | `description`, `departure` | tell the cluster that this member runs and where, and that it stops |
 //! | `address_watch` | checks and corrects the address of `-peer-addr auto` |
-//! | `own_address` | updates the listed address of the only voter |
 //! | `copies` | stops one of two processes with copies of one data directory |
-//! | `restored` | lets a cluster heal itself that was restored, or has taken an unused token |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 
 pub(super) mod address_watch;
@@ -30,9 +28,7 @@ pub(super) mod door;
 pub(super) mod forwarder;
 pub(super) mod founder;
 pub(super) mod newcomer;
-pub(super) mod own_address;
 pub(super) mod proof;
 pub(super) mod registration;
-pub(super) mod restored;
 pub(super) mod shared_machine;
 mod shared_route;

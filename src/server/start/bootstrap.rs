@@ -10,8 +10,8 @@ use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, ignored_backup, join, saved_data};
 use crate::discovery::FoundMember;
-use crate::fleet::KeyOwner;
-use crate::member::{ids, notes};
+use crate::fleet::start::{FirstKey, Origin};
+use crate::member::ids;
 use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
@@ -37,8 +37,7 @@ pub(crate) fn reopen(
     order: Option<Order>,
 ) -> Result<RecoveredMember, StartError> {
     let limits = history_limits(config);
-    let identity =
-        dir.identity()?.ok_or_else(|| StartError::Damaged("the file `identity` has disappeared".into()))?;
+    let identity = identity_of(dir)?;
     let is_new_order = order.is_some_and(|order| order != Order::Flag || !had_flag(&config.data_dir()));
     check_not_diverged(config, dir, is_new_order)?;
     // The member announces its present name, as in etcd.
@@ -62,6 +61,10 @@ pub(crate) fn reopen(
         check_backup_is_not_needed(config, &member, &backup)?;
     }
     force_new_cluster(config, dir, member, order)
+}
+
+pub(in crate::server) fn identity_of(dir: &DataDir) -> Result<Identity, StartError> {
+    dir.identity()?.ok_or_else(|| StartError::Damaged("the file `identity` has disappeared".into()))
 }
 
 /// With `-force-new-cluster`, a member keeps its own data, unless there is none.
@@ -91,36 +94,71 @@ pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
     }
 }
 
-/// Creates or joins a cluster, because the directory is empty. `phase` gets a description of what the member
-/// waits for.
+/// What a machine without data needs to find its cluster.
+#[derive(Clone, Copy)]
+pub(in crate::server) struct Search<'a> {
+    pub tls: &'a TlsPorts,
+    /// `None` if the machine cannot join by itself.
+    pub agent: Option<&'a Agent>,
+    /// Gets a description of what the machine waits for.
+    pub phase: &'a watch::Sender<String>,
+}
+
+/// A member that has a place, but no data directory yet.
+pub(in crate::server) struct NewMember {
+    pub origin: Origin,
+    identity: Identity,
+    state: State,
+    hard_state: HardState,
+}
+
+impl NewMember {
+    fn founder(
+        config: &Config,
+        FoundingMember { identity, members }: FoundingMember,
+        origin: Origin,
+    ) -> Self {
+        let state = State::founding(identity.cluster_id, members, history_limits(config));
+        Self { origin, identity, state, hard_state: initial_hard_state() }
+    }
+
+    /// A member that was added to a running cluster. The leader sends the state later.
+    fn joining(config: &Config, joined: join::Joined, key: Option<&FirstKey>) -> Self {
+        let join::Joined { cluster_id, member_id, members } = joined;
+        let identity =
+            with_key_of_id(new_identity(config, cluster_id, member_id, config.own_peer_urls()), key);
+        let state = State::joining(cluster_id, members, history_limits(config));
+        Self { origin: Origin::Other, identity, state, hard_state: HardState::default() }
+    }
+
+    pub(super) fn create(self, dir: &DataDir) -> Result<RecoveredMember, StartError> {
+        initialize(dir, self.identity, self.state, self.hard_state, |_| ())
+    }
+}
+
+/// Finds a place in a new or in a running cluster. A machine that joins by itself has a `key`.
 ///
 /// # Errors
 /// There is no cluster to join, or it is [full](StartError::Full).
-pub(crate) async fn create_member(
+pub(super) async fn find_place(
     config: &Config,
-    dir: &DataDir,
-    tls: &TlsPorts,
-    agent: Option<&Agent>,
-    phase: &watch::Sender<String>,
-) -> Result<RecoveredMember, StartError> {
+    search @ Search { tls, agent, phase }: Search<'_>,
+    key: Option<&FirstKey>,
+) -> Result<NewMember, StartError> {
     let bootstrap = &config.bootstrap()?;
     let mut own_urls = config.own_peer_urls();
     let (members, token): (_, &str) = match bootstrap {
         Bootstrap::Discovery { .. } | Bootstrap::Static { state: ClusterState::New, .. }
-            if config.can_join_by_itself() =>
+            if let Some((agent, key)) = agent.zip(key) =>
         {
-            let agent = agent.expect("a machine that joins by itself has an agent");
-            return Box::pin(seek_cluster(config, dir, tls, agent, phase)).await;
+            return Box::pin(seek_cluster(config, search, agent, key)).await;
         }
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { state: ClusterState::Existing, .. } => {
-            let agent = agent.filter(|_| config.has_list_for_token());
-            let key = agent.map(|_| first_key(config, dir)).transpose()?;
-            let joined = Box::pin(join_existing(config, tls, agent.zip(key.as_ref()), phase)).await?;
+            let agent = agent.filter(|_| config.has_list_for_token()).zip(key);
+            let joined = Box::pin(join_existing(config, tls, agent, phase)).await?;
             crash_point!("join.found");
-            let member = create_joining_member(config, dir, joined, key)?;
-            notes::forget_first_key(dir)?;
-            return Ok(member);
+            return Ok(NewMember::joining(config, joined, key));
         }
         Bootstrap::Static { members, token, .. } => {
             (with_ids(members.iter().map(name_and_urls).collect(), token), token)
@@ -130,7 +168,7 @@ pub(crate) async fn create_member(
             own_urls = vec![found.own_url];
             if *state == ClusterState::Existing {
                 let joined = join::find_added(config, &own_urls, &found.urls, tls).await?;
-                return create_joining_member(config, dir, joined, None);
+                return Ok(NewMember::joining(config, joined, None));
             }
             // The other members do not know this one's name yet, and all must start from the same state.
             let members = found.urls.into_iter().map(|url| (String::new(), vec![url])).collect();
@@ -141,74 +179,54 @@ pub(crate) async fn create_member(
     if matches!(bootstrap, Bootstrap::Dns { .. }) {
         check_no_strangers(config, &own_urls, &members, tls).await?;
     }
-    create_founder(config, dir, FoundingMember::new(config, own_urls, members, token))
+    Ok(NewMember::founder(config, FoundingMember::new(config, own_urls, members, token), Origin::Other))
 }
 
 /// Bootstraps or joins the cluster of a token, or of a list and a secret.
 async fn seek_cluster(
     config: &Config,
-    dir: &DataDir,
-    tls: &TlsPorts,
+    Search { tls, phase, .. }: Search<'_>,
     agent: &Agent,
-    phase: &watch::Sender<String>,
-) -> Result<RecoveredMember, StartError> {
+    key: &FirstKey,
+) -> Result<NewMember, StartError> {
     let own_urls = config.own_peer_urls();
-    let (key, outcome) = loop {
-        let key = first_key(config, dir)?;
-        match Box::pin(agent.seek(phase, fingerprint(&key))).await {
-            Err(StartError::Replaced { id }) if id == fingerprint(&key) => {
-                tracing::info!(
-                    "a member has the key of this data directory, which must be a copy: creating a new key"
-                );
-                notes::forget_first_key(dir)?;
-            }
-            outcome => break (key, outcome?),
-        }
-    };
-    let member = match outcome {
+    let founder = match Box::pin(agent.seek(phase, key.fingerprint)).await? {
         Outcome::Founders(member_id, members) => {
-            notes::save_founded_by_token(dir)?;
             check_no_strangers(config, &own_urls, &members, tls).await?;
-            // If the machine has moved since it registered, `OwnAddress` must find the URLs that the cluster lists.
+            // If the machine has moved since it registered, the identity has the URLs that the cluster lists.
             let peer_urls = members[&member_id].1.clone();
             let FoundingMember { identity, members } =
                 FoundingMember::new(config, own_urls, members, agent.token());
             let identity = with_key_of_id(Identity { member_id, peer_urls, ..identity }, Some(key));
-            create_founder(config, dir, FoundingMember { identity, members })?
+            FoundingMember { identity, members }
         }
         Outcome::MayFound => {
-            notes::save_founded_by_token(dir)?;
             let members = with_ids(config.initial_cluster.iter().map(name_and_urls).collect(), agent.token());
-            create_founder(config, dir, FoundingMember::new(config, own_urls, members, agent.token()))?
+            FoundingMember::new(config, own_urls, members, agent.token())
         }
-        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(key))?,
+        Outcome::Joined(joined) => return Ok(NewMember::joining(config, joined, Some(key))),
         Outcome::Forward(members) => return Err(StartError::Full { members }),
         Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
     };
-    notes::forget_first_key(dir)?;
-    Ok(member)
+    Ok(NewMember::founder(config, founder, Origin::Fleet))
 }
 
 /// Joins the cluster of a token, or of a list and a secret. Returns `None` if this machine may bootstrap it
 /// instead, as the member `founder_id`.
 pub(super) async fn join_if_running(
     config: &Config,
-    dir: &DataDir,
-    agent: &Agent,
+    (agent, key): (&Agent, &FirstKey),
     phase: &watch::Sender<String>,
     founder_id: u64,
-) -> Result<Option<RecoveredMember>, StartError> {
-    let key = first_key(config, dir)?;
-    let member = match Box::pin(agent.seek_before_restore(phase, fingerprint(&key), founder_id)).await? {
-        Outcome::MayFound => return Ok(None),
-        Outcome::Joined(joined) => create_joining_member(config, dir, joined, Some(key))?,
-        Outcome::Forward(members) => return Err(StartError::Full { members }),
+) -> Result<Option<NewMember>, StartError> {
+    match Box::pin(agent.seek_before_restore(phase, key.fingerprint, founder_id)).await? {
+        Outcome::MayFound => Ok(None),
+        Outcome::Joined(joined) => Ok(Some(NewMember::joining(config, joined, Some(key)))),
+        Outcome::Forward(members) => Err(StartError::Full { members }),
         Outcome::Founders(..) | Outcome::Restart | Outcome::NotOffered(_) => {
             unreachable!("this machine does not register, and may found a cluster")
         }
-    };
-    notes::forget_first_key(dir)?;
-    Ok(Some(member))
+    }
 }
 
 /// Members that are at this step too do not answer, so the wait is short.
@@ -222,25 +240,16 @@ async fn check_no_strangers(
     super::strangers::check_all(config, urls.collect(), tls, config.election_timeout / 2).await
 }
 
-fn create_founder(
-    config: &Config,
-    dir: &DataDir,
-    founding: FoundingMember,
-) -> Result<RecoveredMember, StartError> {
-    let state = State::founding(founding.identity.cluster_id, founding.members, history_limits(config));
-    initialize(dir, founding.identity, state, initial_hard_state(), |_| ())
-}
-
 /// Joins the cluster of the list: by itself if it has an `agent` and the cluster admits it, and otherwise as a member
 /// that an operator has added.
 async fn join_existing(
     config: &Config,
     tls: &TlsPorts,
-    agent: Option<(&Agent, &PrivateKey)>,
+    agent: Option<(&Agent, &FirstKey)>,
     phase: &watch::Sender<String>,
 ) -> Result<join::Joined, StartError> {
     let seek = async || match agent {
-        Some((agent, key)) => match Box::pin(agent.seek(phase, fingerprint(key))).await? {
+        Some((agent, key)) => match Box::pin(agent.seek(phase, key.fingerprint)).await? {
             Outcome::Joined(joined) => Ok(Some(joined)),
             Outcome::Forward(members) => Err(StartError::Full { members }),
             Outcome::NotOffered(answers) => {
@@ -295,21 +304,6 @@ impl FoundingMember {
     }
 }
 
-/// Initializes the data directory of a member that was added to a running cluster. The leader sends
-/// the state later.
-fn create_joining_member(
-    config: &Config,
-    dir: &DataDir,
-    joined: join::Joined,
-    key: Option<PrivateKey>,
-) -> Result<RecoveredMember, StartError> {
-    let join::Joined { cluster_id, member_id, members } = joined;
-    let identity = new_identity(config, cluster_id, member_id, config.own_peer_urls());
-    let identity = with_key_of_id(identity, key);
-    let state = State::joining(cluster_id, members, history_limits(config));
-    initialize(dir, identity, state, HardState::default(), |_| ())
-}
-
 /// Returns the identity of a new data directory, with a random key.
 pub(super) fn new_identity(
     config: &Config,
@@ -329,23 +323,20 @@ pub(super) fn new_identity(
     }
 }
 
-pub(super) fn first_key(config: &Config, dir: &DataDir) -> Result<PrivateKey, StorageError> {
-    let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
-    notes::first_key(
-        dir,
-        &KeyOwner { name: config.name.clone(), peer_urls: config.own_peer_urls(), machine_id },
-    )
+pub(super) fn first_key(secret: [u8; 32]) -> FirstKey {
+    FirstKey { secret, fingerprint: MemberKey::new(&secret).fingerprint(), owner: None }
 }
 
-pub(super) fn fingerprint(key: &PrivateKey) -> u64 {
-    MemberKey::new(&key.0).fingerprint()
+/// Replaces the random key of an identity.
+pub(super) fn with_key(identity: Identity, key: &FirstKey) -> Identity {
+    Identity { incarnation: key.fingerprint, key: PrivateKey(key.secret), ..identity }
 }
 
 /// Replaces the random key of an identity, if its member ID is the fingerprint of the given one.
-fn with_key_of_id(identity: Identity, key: Option<PrivateKey>) -> Identity {
-    match key.filter(|key| fingerprint(key) == identity.member_id) {
-        Some(key) => Identity { incarnation: identity.member_id, key, ..identity },
-        None => identity,
+fn with_key_of_id(identity: Identity, key: Option<&FirstKey>) -> Identity {
+    match key {
+        Some(key) if key.fingerprint == identity.member_id => with_key(identity, key),
+        _ => identity,
     }
 }
 

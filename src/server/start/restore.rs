@@ -8,29 +8,29 @@
 //! token in the name of that key. So the others can only join it, also if they are restored with the same flags.
 
 use super::bootstrap::{
-    FoundingMember, fingerprint, first_key, history_limits, initial_hard_state, initialize, join_if_running,
-    name_and_urls, with_ids,
+    FoundingMember, NewMember, Search, history_limits, initial_hard_state, initialize, join_if_running,
+    name_and_urls, with_ids, with_key,
 };
+use super::driver::{Checked, Force, Start};
+use super::join;
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
-use super::{join, lone};
 use crate::discovery::{self, FoundMember};
 use crate::fleet::Token;
-use crate::member::{ids, notes};
+use crate::fleet::start::FirstKey;
+use crate::member::ids;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
 use crate::replica::{BASELINE_VERSION, Healing, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
-use crate::server::fleet::agent::Agent;
-use crate::server::tls::TlsPorts;
-use crate::storage::{DataDir, Identity, Owner, PrivateKey};
+use crate::storage::{DataDir, Owner};
 use crate::text::setting::Audience;
-use crate::transfer::backup::BackupError;
+use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::open_saved;
 use crate::transfer::progress::Progress;
-use std::path::Path;
-use tokio::sync::watch;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// No cluster counts this far, and one that continued from there could overflow.
 const COUNTER_MAX: u64 = 1 << 62;
@@ -181,54 +181,34 @@ fn restore_from(
     }
     // A directory without files cannot own the token, and a refusal should leave none behind.
     if let Some(service) = config.discovery_service().filter(|_| !path.join("member").exists())
-        && block_on(async { Ok(discovery::await_token(&service, ids::cluster_id).await?) })? != Token::Open
+        && block_on(async || Ok(discovery::await_token(&service, ids::cluster_id).await?))? != Token::Open
     {
         return Err(RestoreError::TokenTaken);
     }
-    let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
+    let dir = Arc::new(DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?);
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
-    let founder = founding_member(config, members, checksum, options.numbers, key_for_token(config, &dir)?);
-    let size = if config.discovery_service().is_some() {
-        Some(block_on(take_token(config, &founder.identity))?.ok_or(RestoreError::TokenTaken)?)
-    } else {
-        None
-    };
-    notes::save_restored(&dir).map_err(StartError::from)?;
-    note_token(config, &dir, size)?;
-    let member = found_cluster(config, &dir, founder, saved, options)?;
+    let restored = block_on(async || {
+        let content = Content::Loaded(Box::new(saved), nodes);
+        let backup = Backup { cause: Cause::Command, members, checksum, options, content };
+        let mut start = Start::load(config, Force::No, &dir, &Checked::default())?;
+        Ok(start.restore(&dir, backup).await?.identity.cluster_id)
+    });
+    let cluster_id = restored.map_err(|error| match error {
+        StartError::OtherCluster(_) => RestoreError::TokenTaken,
+        error => error.into(),
+    })?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
-    Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
-}
-
-/// Takes the discovery token of the settings, and returns its size. Returns `None` if it belongs to another cluster.
-async fn take_token(config: &Config, own: &Identity) -> Result<Option<usize>, StartError> {
-    let Some(service) = config.discovery_service() else { return Ok(None) };
-    let claimant = (own.cluster_id, own.incarnation);
-    Ok(Box::pin(discovery::claim_token(&service, ids::cluster_id, claimant, &own.peer_urls)).await?)
-}
-
-/// Returns the stored key of a restore with a token. An interrupted restore finds it again, and so its own claim.
-fn key_for_token(config: &Config, dir: &DataDir) -> Result<Option<PrivateKey>, StartError> {
-    Ok(config.discovery_service().map(|_| first_key(config, dir)).transpose()?)
-}
-
-/// Records that the restore has taken a token of this size, if it has.
-fn note_token(config: &Config, dir: &DataDir, size: Option<usize>) -> Result<(), StartError> {
-    if let Some(size) = size {
-        notes::save_token_size(dir, size)?;
-        lone::note_settings(config, dir);
-    }
-    Ok(())
+    Ok(Restored { cluster_id, nodes })
 }
 
 /// Runs a future on a thread of its own, because the caller may or may not be inside a runtime.
-fn block_on<T: Send>(work: impl Future<Output = Result<T, StartError>> + Send) -> Result<T, StartError> {
+fn block_on<T: Send>(work: impl AsyncFnOnce() -> Result<T, StartError> + Send) -> Result<T, StartError> {
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(StartError::Thread)?.block_on(work)
+        runtime.map_err(StartError::Thread)?.block_on(work())
     };
     std::thread::scope(|scope| {
         scope.spawn(run).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -281,84 +261,149 @@ pub(crate) fn step_after_restore(config: &Config, source: &str) -> String {
     }
 }
 
-/// Creates a cluster from the backup of `Config::restore`. That setting may be left over from an earlier restore, so the
-/// member first looks for its cluster, as one without a backup does.
-pub(crate) async fn restore_unless_running(
-    config: &Config,
-    dir: &DataDir,
-    file: &Path,
-    tls: &TlsPorts,
-    agent: Option<&Agent>,
-    phase: &watch::Sender<String>,
-) -> Result<RecoveredMember, StartError> {
-    // `existing` says that the member founds nothing.
-    let members =
-        if config.joins_listed_members() { Err(RestoreError::NoNewCluster) } else { founders(config) };
-    let members = members.map_err(|error| match (&error, config.audience) {
-        (RestoreError::NoNewCluster, Audience::Program) => StartError::Backup(NO_NEW_CLUSTER.to_owned()),
-        _ => StartError::Backup(error.to_string()),
-    })?;
-
-    // A member that joins needs no file, and the file may have been deleted since the restore.
-    let opened = open_saved(file, true);
-    let checksum = opened.as_ref().map_or(0, |(_, checksum)| *checksum);
-    let founder = founding_member(config, members, checksum, Numbers::Above(0), key_for_token(config, dir)?);
-    let own = &founder.identity;
-    if let Some(agent) = agent {
-        // An earlier start may have ended after it had taken the token.
-        let has_token = notes::is_restored(dir)? && take_token(config, own).await?.is_some();
-        if !has_token && let Some(member) = join_if_running(config, dir, agent, phase, own.member_id).await? {
-            tracing::info!("the cluster runs, so this member does not restore {}", file.display());
-            return Ok(member);
-        }
-    } else if let Some(url) =
-        join::find_member(config, &join::other_listed_urls(config), tls, |id| id != own.cluster_id).await
-    {
-        return Err(StartError::Backup(format!(
-            "a member of another cluster runs at {url}. To join it, start without `Config::restore`, and with {}. To \
-             replace it with the backup, stop all its members first",
-            config.audience.join()
-        )));
-    }
-
-    let (records, _) = opened.map_err(|error| StartError::Backup(error.to_string()))?;
-    let (saved, nodes) =
-        load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
-    notes::save_restored(dir)?;
-    let size = take_token(config, own).await?;
-    if let Some(agent) = agent.filter(|_| size.is_none() && config.discovery_service().is_some()) {
-        // Another machine was faster.
-        drop(saved);
-        notes::forget_restored(dir)?;
-        let joined = join_if_running(config, dir, agent, phase, own.member_id).await?;
-        return joined.ok_or_else(|| StartError::Backup(RestoreError::TokenTaken.to_string()));
-    }
-    note_token(config, dir, size)?;
-    tracing::warn!("{}", renumbering_warning(config));
-    tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-    found_cluster(config, dir, founder, saved, RestoreOptions::default())
+/// A backup from which a start may create a cluster.
+pub(in crate::server) struct Backup {
+    cause: Cause,
+    members: Vec<FoundMember>,
+    checksum: u64,
+    options: RestoreOptions,
+    content: Content,
 }
 
-/// Restores a backup for `-force-new-cluster`. As in etcd, this ignores the other members in the settings.
-pub(crate) fn restore_alone(
-    config: &Config,
-    dir: &DataDir,
-    file: &Path,
-) -> Result<RecoveredMember, StartError> {
-    let (records, checksum) =
-        open_saved(file, true).map_err(|error| StartError::Backup(error.to_string()))?;
-    let (saved, nodes) =
-        load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
-    tracing::warn!("{}", renumbering_warning(config));
-    let alone = vec![(config.name.clone(), config.own_peer_urls())];
-    let founder = founding_member(config, alone, checksum, Numbers::Above(0), None);
-    let member = found_cluster(config, dir, founder, saved, RestoreOptions::default())?;
-    tracing::warn!(
-        "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
-         cluster. Remove the flag, and add other members with `quorate ctl member add`",
-        file.display()
-    );
-    Ok(member)
+/// Who has asked for a restore.
+enum Cause {
+    /// `quorate restore`.
+    Command,
+    /// `Config::restore`. It may be left over from an earlier restore, so the member first looks for its cluster.
+    Setting(PathBuf),
+    /// `-force-new-cluster`. As in etcd, it ignores the other members in the settings.
+    Flag(PathBuf),
+}
+
+enum Content {
+    /// A member that joins needs no file, and the file may have been deleted since the restore.
+    Unread(Result<Records, BackupError>),
+    /// The state, and its number of nodes.
+    Loaded(Box<State>, usize),
+    Dropped,
+}
+
+impl Backup {
+    /// Verifies the file that the settings of a start name.
+    pub(in crate::server) fn of_start(config: &Config, file: PathBuf) -> Result<Self, StartError> {
+        let members = if config.force_new_cluster {
+            Ok(vec![(config.name.clone(), config.own_peer_urls())])
+        } else if config.joins_listed_members() {
+            // `existing` says that the member founds nothing.
+            Err(RestoreError::NoNewCluster)
+        } else {
+            founders(config)
+        };
+        let members = members.map_err(|error| match (&error, config.audience) {
+            (RestoreError::NoNewCluster, Audience::Program) => StartError::Backup(NO_NEW_CLUSTER.to_owned()),
+            _ => StartError::Backup(error.to_string()),
+        })?;
+        let opened = open_saved(&file, true);
+        let checksum = opened.as_ref().map_or(0, |(_, checksum)| *checksum);
+        let content = Content::Unread(opened.map(|(records, _)| records));
+        let cause = if config.force_new_cluster { Cause::Flag(file) } else { Cause::Setting(file) };
+        Ok(Self { cause, members, checksum, options: RestoreOptions::default(), content })
+    }
+
+    /// Whether the restore gives way to a running cluster, and takes the token of the settings.
+    pub(super) fn needs_place(&self) -> bool {
+        !matches!(self.cause, Cause::Flag(_))
+    }
+
+    /// With a token, the IDs are those of this data directory alone.
+    pub(super) fn founder(&self, config: &Config, key: Option<&FirstKey>) -> FoundingMember {
+        let key = key.filter(|_| self.needs_place() && config.discovery_service().is_some());
+        let checksum = self.checksum ^ key.map_or(0, |key| key.fingerprint);
+        let token = restored_token(config, checksum, self.options.numbers);
+        let members = with_ids(self.members.clone(), &token);
+        let mut founder = FoundingMember::new(config, config.own_peer_urls(), members, &token);
+        if let Some(key) = key {
+            founder.identity = with_key(founder.identity, key);
+        }
+        founder
+    }
+
+    /// Returns a place in a running cluster. If there is none, it loads the keys.
+    ///
+    /// # Errors
+    /// [`StartError::OtherCluster`] if the command has lost its token.
+    pub(super) async fn seek(
+        &mut self,
+        config: &Config,
+        search: Option<Search<'_>>,
+        key: Option<&FirstKey>,
+        is_token_taken: bool,
+    ) -> Result<Option<NewMember>, StartError> {
+        if is_token_taken {
+            self.content = Content::Dropped;
+        }
+        if let (Cause::Setting(file), Some(Search { tls, agent, phase })) = (&self.cause, search) {
+            let own = self.founder(config, key).identity;
+            if let Some(agent) = agent.zip(key) {
+                if let Some(place) = join_if_running(config, agent, phase, own.member_id).await? {
+                    tracing::info!("the cluster runs, so this member does not restore {}", file.display());
+                    return Ok(Some(place));
+                }
+            } else if let Some(url) =
+                join::find_member(config, &join::other_listed_urls(config), tls, |id| id != own.cluster_id)
+                    .await
+            {
+                return Err(StartError::Backup(format!(
+                    "a member of another cluster runs at {url}. To join it, start without `Config::restore`, and with \
+                     {}. To replace it with the backup, stop all its members first",
+                    config.audience.join()
+                )));
+            }
+        }
+        self.load(config).map(|()| None)
+    }
+
+    pub(super) fn load(&mut self, config: &Config) -> Result<(), StartError> {
+        let (saved, nodes) = self.take_keys(config)?;
+        self.content = Content::Loaded(saved, nodes);
+        Ok(())
+    }
+
+    fn take_keys(&mut self, config: &Config) -> Result<(Box<State>, usize), StartError> {
+        let taken = RestoreError::TokenTaken.to_string();
+        match (std::mem::replace(&mut self.content, Content::Dropped), &self.cause) {
+            (Content::Loaded(saved, nodes), _) => Ok((saved, nodes)),
+            (_, Cause::Command) => Err(StartError::OtherCluster(taken)),
+            (Content::Dropped, _) => Err(StartError::Backup(taken)),
+            (Content::Unread(records), Cause::Setting(file) | Cause::Flag(file)) => records
+                .and_then(|records| load(file, records, config))
+                .map(|(saved, nodes)| (Box::new(saved), nodes))
+                .map_err(|error| StartError::Backup(error.to_string())),
+        }
+    }
+
+    /// Writes the data directory of an initial member, with the keys and users of the backup.
+    pub(super) fn create(
+        mut self,
+        config: &Config,
+        dir: &DataDir,
+        key: Option<&FirstKey>,
+    ) -> Result<RecoveredMember, StartError> {
+        let (saved, nodes) = self.take_keys(config)?;
+        if let Cause::Setting(file) | Cause::Flag(file) = &self.cause {
+            tracing::warn!("{}", renumbering_warning(config));
+            tracing::info!("restoring {nodes} keys and directories from {}", file.display());
+        }
+        let member = found_cluster(config, dir, self.founder(config, key), *saved, self.options)?;
+        if let Cause::Flag(file) = &self.cause {
+            tracing::warn!(
+                "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a \
+                 new cluster. Remove the flag, and add other members with `quorate ctl member add`",
+                file.display()
+            );
+        }
+        Ok(member)
+    }
 }
 
 /// The token from which the members of a restored cluster derive their IDs.
@@ -377,23 +422,6 @@ fn restored_token(config: &Config, checksum: u64, numbers: Numbers) -> String {
     )
 }
 
-/// With a `key`, the IDs are those of this data directory alone.
-fn founding_member(
-    config: &Config,
-    members: Vec<FoundMember>,
-    checksum: u64,
-    numbers: Numbers,
-    key: Option<PrivateKey>,
-) -> FoundingMember {
-    let token = restored_token(config, checksum ^ key.as_ref().map_or(0, fingerprint), numbers);
-    let mut founder = FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
-    if let Some(key) = key {
-        founder.identity = Identity { incarnation: fingerprint(&key), key, ..founder.identity };
-    }
-    founder
-}
-
-/// Writes the data directory of a founding member, with the keys and users of a backup.
 fn found_cluster(
     config: &Config,
     dir: &DataDir,
@@ -421,10 +449,7 @@ fn found_cluster(
     } else {
         state.renumbering = renumbering;
     }
-    let member =
-        initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))?;
-    notes::forget_first_key(dir)?;
-    Ok(member)
+    initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }
 
 /// Adds the keys, users and settings of a backup to the state of a new cluster.

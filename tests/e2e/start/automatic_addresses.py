@@ -14,6 +14,11 @@ def automatic(fleet, count, *flags):
     return [set_flag(fleet.create(*flags), "-peer-addr", "auto") for _ in range(count)]
 
 
+def wait_for_recorded_address(machine):
+    record = machine.data / "member/notes/start"
+    wait_for(lambda: record.exists() and b'"peer_urls":["http' in record.read_bytes(), "the address is recorded")
+
+
 def on(fleet, machine, *commands):
     for command in commands:
         fleet.hosts.ip(*machine.prefix[1:], *command.split())
@@ -73,7 +78,7 @@ def only_member(ctx):
     ctx.wait_healthy([machine.start()], 60)
     machine.stop()
     set_flag(machine, "-peer-addr", "192.168.7.1:7001").start()
-    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    wait_for_recorded_address(machine)
     machine.stop()
     wait_for_log([set_flag(machine, "-peer-addr", "auto").start()], "the address is from the last start")
     wait_for_log([machine], CHANGES)
@@ -95,7 +100,7 @@ def last_member(ctx):
     machine.stop()
     set_flag(machine, "-peer-addr", "192.168.7.1:7001").start()
     wait_for(lambda: machine.healthy() and peer_urls(fleet) == ["http://192.168.7.1:7001"], "the wrong address is listed")
-    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    wait_for_recorded_address(machine)
     machine.stop()
     wait_for_log([set_flag(machine, "-peer-addr", "auto").start()], CHANGES)
     expect_one_cluster(fleet, [machine])
@@ -143,7 +148,7 @@ def floating_address(ctx):
     [machine] = automatic(fleet, 1)
     on(fleet, machine, "sysctl --write net.ipv6.conf.eth0.accept_dad=0", "ip addr add fd77::1/128 dev eth0", "ip route add fd77::/64 dev eth0")
     ctx.wait_healthy([machine.start()], 60)
-    wait_for((machine.data / "member/notes/peer-urls").exists, "the address is recorded")
+    wait_for_recorded_address(machine)
     machine.stop()
     on(fleet, machine, "ip addr add fd77::f00/64 dev eth0")
     ctx.wait_healthy([machine.start()], 60)
@@ -226,7 +231,7 @@ def without_a_service(ctx):
     fleet.service.kill()
     [second] = automatic(fleet, 1, "-peers", f"{first.host}:7001")
     fleet.expect_keys(["/formed"], [second.start()])
-    wait_for(lambda: (second.data / "member/notes/peer-urls").exists(), "the address is recorded")
+    wait_for_recorded_address(second)
 
     use_name_server(ctx, second.prefix[-1], fleet.hosts.address(200))
     for discovery in (["-discovery", "http://discovery.example:4001/token"], []):

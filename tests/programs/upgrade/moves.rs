@@ -60,7 +60,8 @@ fn record() {
     let own = entry(&first)["id"].as_str().unwrap().to_owned();
     drop(moved);
     let moved = start(dir, "moved", &second, &service, 1);
-    wait_until("the move", || dir.join("data/moved/member/notes/peer-urls").exists());
+    let record = || fs::read(dir.join("data/moved/member/notes/start")).unwrap();
+    wait_until("the move", || String::from_utf8_lossy(&record()).contains(&second));
     let update = format!("ctl member update {own} --peer-urls {SET_BY_OPERATOR}");
     quorate(dir, &format!("http://{second}:12401"), &update).unwrap();
     drop(moved);

@@ -24,7 +24,10 @@ use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 9;
+pub const COMMAND_VERSION: u32 = 10;
+
+/// The command version from which a member no longer writes the notes that 0.10.0 needs for its start. It adds no command.
+pub const START_RECORD_VERSION: u32 = 10;
 
 /// The lowest command version with which a cluster serves requests.
 pub const BASELINE_VERSION: u32 = 8;

@@ -5,7 +5,7 @@ use super::service::Write;
 use super::transport::Connections;
 use super::{STEP_MS, World};
 use crate::discovery::registry::{CLUSTER_NAME, registration_value};
-use crate::fleet::{Claim, Token as DiscoveryToken};
+use crate::fleet::{Claim, key_url};
 use crate::member::ids;
 use crate::replica::{
     CommandVersions, Effect, HealingSettings, Input, LogPosition, LogRead, LogWrite, MemberChange,
@@ -28,36 +28,39 @@ pub(super) struct Data {
     pub(super) id: u64,
     /// The checkpoint, at the base of the log.
     pub(super) state: State,
-    entries: Vec<Entry>,
-    hard_state: HardState,
-    /// The peer URLs of the last start.
-    pub(super) peer_urls: Vec<String>,
-    /// The member has proposed other ones since then.
-    is_moving: bool,
+    pub(super) entries: Vec<Entry>,
+    pub(super) hard_state: HardState,
+    /// The peer URLs in its identity.
+    pub(super) first_urls: Vec<String>,
+    /// Stands for the keys that it had before the run.
+    pub(super) has_keys: bool,
 }
 
 impl Data {
     pub(super) fn founding(id: u64, members: BTreeMap<u64, MemberInfo>) -> Self {
-        let peer_urls = members[&id].peer_urls.clone();
+        let first_urls = members[&id].peer_urls.clone();
         let state =
             State::founding(ids::cluster_id(&members.keys().copied().collect::<Vec<_>>()), members, LIMITS);
         let LogPosition { index, term } = LogPosition::FOUNDING;
         let hard_state = HardState { term, commit: index, ..HardState::default() };
-        Self { id, state, entries: Vec::new(), hard_state, peer_urls, is_moving: false }
+        Self { id, state, entries: Vec::new(), hard_state, first_urls, has_keys: false }
     }
 
     pub(super) fn joining(
         cluster: u64,
         id: u64,
         members: BTreeMap<u64, MemberInfo>,
-        peer_urls: Vec<String>,
+        first_urls: Vec<String>,
     ) -> Self {
         let state = State::joining(cluster, members, LIMITS);
-        Self { id, state, entries: Vec::new(), hard_state: HardState::default(), peer_urls, is_moving: false }
+        Self { id, state, entries: Vec::new(), hard_state: HardState::default(), first_urls, has_keys: false }
     }
 
-    fn has_changed(&self, peer_urls: &[String]) -> bool {
-        self.peer_urls != peer_urls || self.is_moving
+    /// The state with the whole log.
+    pub(super) fn replayed(&self) -> State {
+        let mut state = self.state.clone();
+        state.replay(&self.entries).unwrap();
+        state
     }
 
     fn read(&self, LogRead { after, last, .. }: LogRead) -> Option<(LogPosition, Vec<Entry>)> {
@@ -86,6 +89,8 @@ pub(super) struct Member {
     pub(super) run: u64,
     pub(super) replica: Replica,
     pub(super) connections: Connections,
+    /// It has served a follower from its disk.
+    pub(super) has_read_log: bool,
     steps: u64,
     is_announced: bool,
     /// The request that `keep_described` or the client waits for, and the last acknowledged write when it was sent.
@@ -101,7 +106,8 @@ impl World {
         self.hosts[at].member.as_mut().unwrap()
     }
 
-    pub(super) fn boot(&mut self, at: usize, data: Data) {
+    pub(super) fn boot(&mut self, at: usize) {
+        let data = self.hosts[at].data.clone().unwrap();
         let (id, run) = (data.id, self.fresh());
         let config = ReplicaConfig {
             id,
@@ -113,19 +119,27 @@ impl World {
             incarnation: self.hosts[at].key,
             strict_reconfig: true,
             hands_over: true,
-            log_held_bytes: u64::MAX,
+            log_held_bytes: self.log_held_bytes,
             quota_bytes: 0,
             versions: CommandVersions::default(),
             thresholds: Thresholds::DEFAULT,
         };
-        let (state, entries, hard_state) =
-            (data.state.clone(), data.entries.clone(), data.hard_state.clone());
+        let Data { state, entries, hard_state, .. } = data;
         let recovered =
             Recovered { base: state.applied, state, entries, hard_state, clock: None, lost_entries: false };
         let replica = Replica::new(config, recovered, Duration::from_millis(self.now)).unwrap();
         let connections = Connections::default();
-        let member = Member { id, run, replica, connections, steps: 0, is_announced: false, awaited: None };
-        (self.hosts[at].data, self.hosts[at].member) = (Some(data), Some(member));
+        let member = Member {
+            id,
+            run,
+            replica,
+            connections,
+            has_read_log: false,
+            steps: 0,
+            is_announced: false,
+            awaited: None,
+        };
+        self.hosts[at].member = Some(member);
     }
 
     pub(super) fn input(&mut self, at: usize, input: Input) {
@@ -142,6 +156,7 @@ impl World {
                     self.hosts[at].data.as_mut().unwrap().write(write);
                 }
                 Effect::ReadLog(request) => {
+                    self.member(at).has_read_log = true;
                     let read = self.hosts[at].data.as_ref().unwrap().read(request);
                     self.post(at, Input::LogRead { peer: request.peer, read });
                 }
@@ -209,31 +224,23 @@ impl World {
         }
     }
 
-    /// Makes the requests of `keep_described` and `OwnAddress`, and then those of a client.
+    /// Makes the requests of `keep_described`, and then those of a client.
     fn make_request(&mut self, at: usize) {
         let (token, last_write) = (Token(self.fresh()), self.last_write);
-        let (name, peer_urls, is_listed) =
-            (self.hosts[at].name(), self.hosts[at].peer_urls(), self.is_listed_rightly(at));
-        let host = &mut self.hosts[at];
-        let (Some(member), Some(data)) =
-            (host.member.as_mut().filter(|it| it.awaited.is_none()), &mut host.data)
-        else {
+        let member = self.member(at);
+        if member.awaited.is_some() {
             return;
-        };
+        }
         let (id, state) = (member.id, member.replica.state());
-        let has_one_voter = state.members.values().filter(|member| !member.standby).count() == 1;
+        let lacks_settings = state.healing.is_none() && state.enabled_version != 0;
         let input = if !member.is_announced {
-            Input::Announce { token, name, client_urls: peer_urls }
-        } else if has_one_voter && !is_listed && data.has_changed(&peer_urls) {
-            data.is_moving = true;
-            self.seen.insert("the only voter has moved");
-            Input::Change { token, change: MemberChange::Move { id, peer_urls } }
-        } else if state.healing.is_none() && state.enabled_version != 0 {
+            Input::Announce { token, name: self.hosts[at].name(), client_urls: self.hosts[at].peer_urls() }
+        } else if let Some(change) = self.change_for_start(at) {
+            Input::Change { token, change }
+        } else if lacks_settings {
             let settings = HealingSettings { is_on: Some(true), ..HealingSettings::default() };
             Input::Change { token, change: MemberChange::Configure { id, settings, only_if_unset: true } }
         } else {
-            (data.peer_urls, host.background.last_address) = (peer_urls, Some(host.advertised));
-            data.is_moving = false;
             let command = Command::Set {
                 key: key_of(token.0),
                 value: "".into(),
@@ -243,7 +250,7 @@ impl World {
             };
             Input::Write { token, command }
         };
-        member.awaited = Some((token, last_write));
+        self.member(at).awaited = Some((token, last_write));
         self.input(at, input);
     }
 
@@ -257,7 +264,7 @@ impl World {
     pub(super) fn may_admit(&self, at: usize, peer_urls: &[String]) -> bool {
         let member = self.hosts[at].member.as_ref().unwrap();
         let members = &member.replica.state().members;
-        let is_starting = self.hosts[at].data.as_ref().unwrap().has_changed(&self.hosts[at].peer_urls());
+        let is_starting = !self.hosts[at].process.as_ref().unwrap().has_address;
         let lives = |id: u64| id == member.id || self.connected(at, id).is_some();
         let may_have_moved = is_starting && members.values().filter(|member| !member.standby).count() == 1;
         !may_have_moved && !members.iter().any(|(id, info)| info.peer_urls == peer_urls && lives(*id))
@@ -271,9 +278,12 @@ impl World {
         {
             return;
         }
-        let urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
+        let mut urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
+        if state.members.len() == 1 {
+            urls.push(key_url(self.hosts[at].key));
+        }
         let (id, value) = (state.cluster_id, registration_value(CLUSTER_NAME, &urls));
-        match self.service.owner().map_or(DiscoveryToken::Open, DiscoveryToken::Owned).claim(id, &urls) {
+        match self.service.token().claim(id, &urls) {
             Claim::Holds => {}
             Claim::Register => self.service.apply(&Write::Register(id, value)),
             Claim::Update => self.service.apply(&Write::Update(id, value)),

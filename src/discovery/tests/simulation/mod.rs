@@ -1,28 +1,33 @@
 //! Simulates the machines of one token, from their first start until they acknowledge writes.
 //!
-//! The decisions are those of the product: the rules and the store of the service, `Founder`, `fleet::Machine`, the
-//! `Door` and the `Replica`. These files play the sockets and the disks.
+//! The decisions are those of the product: the rules and the store of the service, `fleet::start`, `Founder`,
+//! `fleet::Machine`, the `Door` and the `Replica`. These files play the sockets and the disks.
 //!
 //! For a while, machines stop, move, swap addresses, share a name, advertise a wrong address and are replaced. The
 //! service is slow, restarts and loses answers, and the network loses messages. At most one cluster may ever acknowledge
 //! a write. Then the operator corrects the settings, and each machine must acknowledge one. Half of the runs also have one
-//! kind of `accidents`.
+//! kind of `accidents`, and a quarter have several. A quarter use a service of etcd.
 //!
 //!     SIM_FROM=1000 SIM_SEEDS=5000 cargo test --lib machines_with_a_token -- --nocapture
 //!     SIM_FROM=7 SIM_SEEDS=1 SIM_TRACE=1 cargo test --lib machines_with_a_token -- --nocapture
 
 mod accidents;
+mod excuses;
 mod member;
 mod process;
+mod scripts;
 mod service;
+mod start;
 mod transport;
 
+use crate::fleet::start::Record;
 use accidents::{Accident, Background};
 use member::{Data, Member};
 use process::Process;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use service::Service;
+use service::{Kind, Service};
 use std::collections::{BTreeMap, BTreeSet};
 
 const STEP_MS: u64 = 50;
@@ -44,6 +49,7 @@ struct Host {
     advertised: u64,
     /// The fingerprint of the key in its data directory.
     key: u64,
+    record: Record,
     data: Option<Data>,
     process: Option<Process>,
     member: Option<Member>,
@@ -61,6 +67,7 @@ impl Host {
             address,
             advertised: address,
             key,
+            record: Record::New,
             data,
             process,
             member,
@@ -83,6 +90,10 @@ fn url_of(address: u64) -> String {
     format!("http://host{address}:7001")
 }
 
+fn address_of(url: &str) -> u64 {
+    url.trim_start_matches("http://host").trim_end_matches(":7001").parse().unwrap()
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rules {
     /// The machines register as etcd does.
@@ -96,9 +107,8 @@ struct World {
     rng: ChaCha8Rng,
     now: u64,
     rules: Rules,
-    accident: Option<Accident>,
-    /// The ID of a lone member that has taken the token.
-    claimant: Option<u64>,
+    accidents: Vec<Accident>,
+    log_held_bytes: u64,
     is_traced: bool,
     is_calm: bool,
     hosts: Vec<Host>,
@@ -117,22 +127,22 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, rules: Rules, accident: Option<Accident>) -> Self {
+    fn new(seed: u64, rules: Rules, accidents: &[Accident], kind: Kind) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let size = [1, 2, 3, 3, 3, 5][rng.random_range(0..6)];
-        let size = if accident == Some(Accident::Clone) { 1 } else { size };
+        let size = if accidents.contains(&Accident::Clone) { 1 } else { size };
         let count = size + rng.random_range(0..3);
         // The slowest service answers just before the timeout of a request.
         let round_trip_ms = [0, 0, 50, 150, 150, 150, 1_000, 4_500][rng.random_range(0..8)];
         Self {
             now: 0,
             rules,
-            accident,
-            claimant: None,
+            accidents: accidents.to_vec(),
+            log_held_bytes: u64::MAX,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
             is_calm: false,
             hosts: (1..=count).map(|number| Host::new(number, number, 1_000 + number)).collect(),
-            service: Service::new(size as usize, round_trip_ms),
+            service: Service::new(kind, size as usize, round_trip_ms),
             network: transport::Network::new(&mut rng),
             owners: BTreeMap::new(),
             losses: BTreeMap::new(),
@@ -145,7 +155,11 @@ impl World {
     }
 
     fn of_seed(seed: u64) -> Self {
-        Self::new(seed, Rules::Present, Accident::ALL.get(seed as usize % 12).copied())
+        let mut rng = ChaCha8Rng::seed_from_u64(!seed);
+        let count = [0, 1, 1, rng.random_range(2..=4)][rng.random_range(0..4)];
+        let accidents: Vec<_> = Accident::ALL.sample(&mut rng, count).copied().collect();
+        let kind = [Kind::EtcdV2, Kind::EtcdV3].get(rng.random_range(0..8)).copied().unwrap_or(Kind::Quorate);
+        Self::new(seed, Rules::Present, &accidents, kind)
     }
 
     fn fresh(&mut self) -> u64 {
@@ -187,6 +201,10 @@ impl World {
     fn inject_fault(&mut self) {
         let [at, other] = [(); 2].map(|()| self.rng.random_range(0..self.hosts.len()));
         let (kind, fresh) = (self.rng.random_range(0..12), self.fresh());
+        // Any machine at the address of such a place can take it, which `deploy/safety.md` excludes from the guarantees.
+        if matches!(kind, 4 | 5) && self.service.kind == Kind::EtcdV2 && !self.have_all_places_keys() {
+            return;
+        }
         self.trace(at, ("fault", kind));
         match kind {
             0 if !self.service.late.is_empty() => {
@@ -249,7 +267,7 @@ impl World {
             if self.rng.random_range(0..fault_every) == 0 {
                 self.inject_fault();
             }
-            if self.accident.is_some() && self.rng.random_range(0..fault_every) == 0 {
+            if !self.accidents.is_empty() && self.rng.random_range(0..fault_every) == 0 {
                 self.inject_accident(at);
             }
             if interrupts && (1..self.service.size).contains(&self.service.registry().registrations.len()) {
@@ -281,6 +299,10 @@ impl World {
         self.prepare_disks();
         self.run_faults()?;
         self.correct_settings();
+        self.run_calm()
+    }
+
+    fn run_calm(&mut self) -> Result<Outcome, &'static str> {
         let began = self.now.max(self.service.down_until);
         while self.now < began + CALM_MS + CALM_REQUESTS * self.service.round_trip_ms {
             for at in 0..self.hosts.len() {
@@ -296,22 +318,10 @@ impl World {
                 return Ok(Outcome::MajorityLost);
             }
         }
-        let has_formed = self.hosts.iter().any(|host| host.acknowledged_at > began);
-        Err(if has_formed { "a machine does not join" } else { "no cluster forms" })
-    }
-
-    /// Looks at the voters of the member that has applied the most. If none has a state, it looks at a complete token.
-    fn has_lost_majority(&self) -> bool {
-        let states = self.hosts.iter().filter_map(|host| Some(host.member.as_ref()?.replica.state()));
-        let newest = states.filter(|state| state.applied.index > 0).max_by_key(|state| state.applied.index);
-        let groups = if let Some(state) = newest {
-            vec![state.membership.voters.clone(), state.membership.voters_outgoing.clone()]
-        } else {
-            let founders = self.service.owner().map_or_default(|owner| owner.founders);
-            vec![founders.into_keys().chain(self.claimant).collect()]
-        };
-        let is_lost = |id: &&u64| self.losses.contains_key(self.owners.get(id).unwrap_or(id));
-        groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
+        if self.hosts.iter().any(|host| host.acknowledged_at > began) {
+            return Err("a machine does not join");
+        }
+        if self.has_abandoned_places() { Ok(Outcome::PlaceAbandoned) } else { Err("no cluster forms") }
     }
 }
 
@@ -321,6 +331,8 @@ enum Outcome {
     Formed,
     /// Too many voters of a final list, or of the cluster, have lost their data. The manual names the way out.
     MajorityLost,
+    /// A machine has vanished or moved while it waited at a service of etcd. The manual says to use a new token.
+    PlaceAbandoned,
 }
 
 #[test]
@@ -332,7 +344,7 @@ fn machines_with_a_token_form_one_cluster() {
         let mut world = World::of_seed(seed);
         match world.run() {
             Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
-            Err(problem) => failures.push((seed, problem)),
+            Err(problem) => failures.push((seed, problem, world.service.kind, world.accidents.clone())),
         }
         for event in world.seen {
             *seen.entry(event).or_insert(0) += 1;
@@ -346,48 +358,11 @@ fn machines_with_a_token_form_one_cluster() {
     }
 }
 
-fn assert_clusters_form(seeds: &[u64]) {
-    for seed in seeds {
-        assert_eq!(World::of_seed(*seed).run(), Ok(Outcome::Formed), "seed {seed}");
-    }
-}
-
-#[test]
-fn a_member_catches_up_from_the_disk_of_its_leader() {
-    assert_clusters_form(&[389_847_666_801_210, 389_847_666_802_901]);
-}
-
-/// The ID of these leaders is no fingerprint, because they were restored or have begun alone.
-#[test]
-fn a_new_member_finds_a_leader_that_has_moved_since_the_join() {
-    assert_clusters_form(&[
-        389_847_666_800_524,
-        389_847_666_801_017,
-        389_847_666_802_781,
-        389_847_666_804_700,
-    ]);
-}
-
-#[test]
-fn a_lone_member_does_not_inherit_a_token_with_an_address() {
-    assert_clusters_form(&[389_847_666_802_696, 389_847_666_803_020, 389_847_666_804_688]);
-}
-
-#[test]
-fn the_only_voter_returns_to_its_address_after_an_interrupted_move() {
-    assert_clusters_form(&[389_847_666_809_381, 389_847_666_813_872, 389_847_666_819_065]);
-}
-
-#[test]
-fn the_only_member_corrects_the_automatic_address_of_its_last_start() {
-    assert_clusters_form(&[389_847_666_814_536]);
-}
-
 #[test]
 fn the_rules_of_etcd_fail_both_checks() {
     let mut missing = BTreeSet::from(["no cluster forms", "two data directories have one place"]);
     for seed in 0..100 {
-        if let Err(problem) = World::new(seed, Rules::OfEtcd, None).run()
+        if let Err(problem) = World::new(seed, Rules::OfEtcd, &[], Kind::Quorate).run()
             && missing.remove(problem)
             && missing.is_empty()
         {
@@ -401,7 +376,7 @@ fn the_rules_of_etcd_fail_both_checks() {
 #[test]
 fn each_accident_needs_its_check() {
     for accident in Accident::ALL {
-        let run = |seed, rules| World::new(seed, rules, Some(accident)).run();
+        let run = |seed, rules| World::new(seed, rules, &[accident], Kind::Quorate).run();
         let seed = (0..100).find(|seed| run(*seed, Rules::Unchecked).is_err());
         assert_eq!(
             seed.map(|seed| run(seed, Rules::Present).err()),

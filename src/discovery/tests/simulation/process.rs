@@ -2,14 +2,15 @@
 //! `discovery::join` do. Each request to the service takes one round trip.
 
 use super::member::Data;
-use super::service::Write;
+use super::service::{Kind, Write};
+use super::start::RESTORED_ID;
 use super::{Rules, STEP_MS, World};
 use crate::discovery::DiscoveryError;
 use crate::discovery::founder::{Founder, Step};
 use crate::discovery::registry::{FoundMember, Registry, registration_value};
+use crate::fleet::start::{Answers, Origin};
 use crate::fleet::{
-    Action, Door, Event, JoinRequest, Judgement, Machine, NoAnswer, OwnState, Question, Settings, Token,
-    Verdict,
+    Action, Door, Event, JoinRequest, Judgement, Machine, NoAnswer, OwnState, Question, Settings, Verdict,
 };
 use crate::member::ids;
 use crate::replica::{self, COMMAND_VERSION, ChangeError, Input, MemberInfo};
@@ -25,8 +26,14 @@ const QUESTION_MS: u64 = 3_000;
 const POLL_MS: u64 = 250;
 
 pub(super) struct Process {
+    pub(super) answers: Answers,
+    /// The data that the directory gets next.
+    pub(super) place: Option<Data>,
+    /// The start has corrected the listed address, if it had to.
+    pub(super) has_address: bool,
     machine: Machine,
-    founder: Founder,
+    /// `None` unless the machine looks for a place.
+    founder: Option<Founder>,
     /// See [`Action::Found`].
     may_join_instead: bool,
     task: Task,
@@ -43,6 +50,11 @@ enum Task {
     },
     /// A member has proposed the change that this request needs.
     Proposed(replica::Token, Box<JoinRequest>),
+    /// The start reads the token, and claims it if it is unused.
+    ReadHolder {
+        claims: bool,
+    },
+    Claim(Write),
     ReadRegistry,
     ReadRoom(Registry),
     Write(Vec<Write>),
@@ -50,7 +62,11 @@ enum Task {
 
 impl Process {
     pub(super) fn write_under_way(&self) -> Option<Write> {
-        if let Task::Write(writes) = &self.task { writes.first().cloned() } else { None }
+        match &self.task {
+            Task::Write(writes) => writes.first().cloned(),
+            Task::Claim(write) => Some(write.clone()),
+            _ => None,
+        }
     }
 }
 
@@ -59,7 +75,7 @@ impl World {
         Duration::from_millis(self.now)
     }
 
-    fn process(&mut self, at: usize) -> &mut Process {
+    pub(super) fn process(&mut self, at: usize) -> &mut Process {
         self.hosts[at].process.as_mut().unwrap()
     }
 
@@ -75,36 +91,56 @@ impl World {
     }
 
     pub(super) fn start(&mut self, at: usize) {
-        if self.hosts[at].process.is_some() || !self.prepare_start(at) {
+        if self.hosts[at].process.is_some() {
             return;
         }
+        self.choose_first_address(at);
+        let settings =
+            Settings { election_timeout: Duration::from_secs(1), has_peers: false, can_forward: false };
+        self.hosts[at].process = Some(Process {
+            answers: Answers::default(),
+            place: None,
+            has_address: false,
+            machine: Machine::new(settings),
+            founder: None,
+            may_join_instead: false,
+            task: Task::Wake,
+            due: 0,
+        });
+        self.continue_start(at);
+    }
+
+    pub(super) fn ask_for_holder(&mut self, at: usize, claims: bool) {
+        self.call_service(at, Task::ReadHolder { claims }, 0);
+    }
+
+    /// Looks for a place in the name of the stored key.
+    pub(super) fn seek(&mut self, at: usize) {
         let (request, stored_id) =
             (self.request(at), (self.rules != Rules::OfEtcd).then_some(self.hosts[at].key));
         let (name, value) = (request.name.clone(), registration_value(&request.name, &request.peer_urls));
-        let derived_id = ids::member_id(&request.peer_urls, "token");
-        let founder = Founder { name, value, derived_id, stored_id, has_entered: false };
-        let settings =
-            Settings { election_timeout: Duration::from_secs(1), has_peers: false, can_forward: false };
-        let mut machine = Machine::new(settings);
-        machine.set_stored_id(stored_id);
-        self.hosts[at].process =
-            Some(Process { machine, founder, may_join_instead: false, task: Task::Wake, due: 0 });
-        if let Some(data) = self.hosts[at].data.take() {
-            return self.become_member(at, data);
-        }
+        let restores = self.hosts[at].background.restores;
+        let derived_id = if restores {
+            RESTORED_ID + self.hosts[at].key
+        } else {
+            ids::member_id(&request.peer_urls, "token")
+        };
         let (id, now) = (stored_id.unwrap_or_else(|| self.fresh()), self.time());
-        let action =
-            self.process(at).machine.seek(now, JoinRequest { id, derived_id, ..request }, derived_id);
+        let process = self.process(at);
+        process.founder = Some(Founder { name, value, derived_id, stored_id, has_entered: false });
+        process.machine.set_stored_id(stored_id);
+        let action = process.machine.seek(now, JoinRequest { id, derived_id, ..request }, derived_id);
         self.begin(at, action);
     }
 
-    fn become_member(&mut self, at: usize, data: Data) {
+    pub(super) fn become_member(&mut self, at: usize) {
+        let data = self.hosts[at].data.as_ref().unwrap();
         let (id, incarnation, cluster) = (data.id, self.hosts[at].key, Some(data.state.cluster_id));
         self.trace(at, ("starts as member", id));
         if *self.owners.entry(id).or_insert(incarnation) != incarnation {
             self.fail("two data directories have one place");
         }
-        self.boot(at, data);
+        self.boot(at);
         let request = JoinRequest { cluster, id, incarnation, ..self.request(at) };
         let action = self.process(at).machine.resume(request);
         self.begin(at, action);
@@ -118,7 +154,12 @@ impl World {
 
     /// A read of the registry takes two requests.
     fn call_service(&mut self, at: usize, task: Task, pause_ms: u64) {
-        let requests = if matches!(task, Task::ReadRegistry | Task::ReadToken { .. }) { 2 } else { 1 };
+        let requests =
+            if matches!(task, Task::ReadRegistry | Task::ReadToken { .. } | Task::ReadHolder { .. }) {
+                2
+            } else {
+                1
+            };
         let jitter = self.rng.random_range(0..=2 * STEP_MS);
         self.schedule(at, task, pause_ms + requests * self.service.round_trip_ms + jitter);
     }
@@ -131,13 +172,18 @@ impl World {
             Action::Pause(time) => self.schedule(at, Task::Wake, time.as_millis() as u64),
             Action::ReadToken { is_needed } => self.call_service(at, Task::ReadToken { is_needed }, 0),
             Action::Ask(question) => self.ask(at, *question),
+            Action::Found { may_join_instead: true } if self.hosts[at].background.restores => {
+                self.on_found(at, None)
+            }
+            Action::Found { .. } if self.hosts[at].background.restores => self.stop(at),
             Action::Found { may_join_instead } => {
                 self.process(at).may_join_instead = may_join_instead;
                 self.call_service(at, Task::ReadRegistry, 0);
             }
             Action::Join { cluster, id, members } => {
                 self.seen.insert("a machine joins a running cluster");
-                self.become_member(at, Data::joining(cluster, id, members, self.hosts[at].peer_urls()));
+                let data = Data::joining(cluster, id, members, self.hosts[at].peer_urls());
+                self.on_found(at, Some((data, Origin::Other)));
             }
             Action::Introduce(members) => {
                 self.member(at).connections.introduced =
@@ -172,8 +218,16 @@ impl World {
             Task::Proposed(..) => Event::Unanswered(NoAnswer::default()),
             Task::ReadToken { is_needed: false } if !is_up => Event::Token(Err("it is down".to_owned())),
             task if !is_up => return self.call_service(at, task, 500),
-            Task::ReadToken { .. } => {
-                Event::Token(Ok(self.service.owner().map_or(Token::Open, Token::Owned)))
+            Task::ReadToken { .. } => Event::Token(Ok(self.service.token())),
+            Task::ReadHolder { claims } => {
+                if let Some(write) = self.on_holder(at, claims) {
+                    self.call_service(at, Task::Claim(write), 0);
+                }
+                return;
+            }
+            Task::Claim(write) => {
+                self.service.apply(&write);
+                return self.ask_for_holder(at, true);
             }
             Task::ReadRegistry => return self.call_service(at, Task::ReadRoom(self.service.registry()), 0),
             Task::ReadRoom(registry) => return self.decide(at, &registry),
@@ -190,7 +244,10 @@ impl World {
 
     fn decide(&mut self, at: usize, registry: &Registry) {
         let (room, index) = self.service.room().unzip();
-        let step = self.process(at).founder.next_step(registry, Some(&room.unwrap_or_default()), true);
+        let kind = self.service.kind;
+        let room = (kind == Kind::Quorate).then(|| room.unwrap_or_default());
+        let founder = self.process(at).founder.as_mut().unwrap();
+        let step = founder.next_step(registry, room.as_ref(), kind != Kind::EtcdV2);
         self.trace(at, &step);
         match step {
             Ok(Step::Register(all)) => {
@@ -213,7 +270,7 @@ impl World {
     fn found(&mut self, at: usize, id: u64, members: BTreeMap<u64, FoundMember>) {
         let info = |(id, (name, peer_urls))| (id, MemberInfo { name, peer_urls, ..MemberInfo::default() });
         let members = members.into_iter().map(info).collect();
-        self.become_member(at, Data::founding(id, members));
+        self.on_found(at, Some((Data::founding(id, members), Origin::Fleet)));
     }
 
     /// A machine that has vanished before another one arrived must have freed its place.

@@ -2,7 +2,7 @@
 
 use crate::discovery::registry::{Registration, Registry};
 use crate::discovery::waiting_room::{ROOM_SUFFIX, Room};
-use crate::fleet::TokenOwner;
+use crate::fleet::{Token, TokenOwner};
 use crate::frontend::judge_registry_write;
 use crate::member::ids;
 use crate::store::{ClusterTime, Command, Compare, HistoryLimits, Key, Node, REGISTRY, Store};
@@ -17,7 +17,17 @@ pub(super) enum Write {
     Room(Room, Option<u64>),
 }
 
+/// Who runs the service. Those of etcd have no rules and no waiting room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Quorate,
+    EtcdV3,
+    /// The machines register with IDs that follow from their addresses.
+    EtcdV2,
+}
+
 pub(super) struct Service {
+    pub(super) kind: Kind,
     store: Store,
     now: ClusterTime,
     pub(super) size: usize,
@@ -27,6 +37,8 @@ pub(super) struct Service {
     pub(super) late: Vec<Write>,
     /// The index at which each ID was first in the room.
     pub(super) arrivals: BTreeMap<u64, u64>,
+    /// The first value of each registration.
+    pub(super) created: BTreeMap<u64, String>,
     /// The index at which a list became final.
     pub(super) final_at: Option<u64>,
 }
@@ -40,11 +52,21 @@ fn create(key: Key, value: Bytes, ttl: Option<u64>) -> Command {
 }
 
 impl Service {
-    pub(super) fn new(size: usize, round_trip_ms: u64) -> Self {
+    pub(super) fn new(kind: Kind, size: usize, round_trip_ms: u64) -> Self {
         let store = Store::new(HistoryLimits { events: 1, bytes: 1 << 10, v3_bytes: 1 << 10 });
         let (late, arrivals, now) = (Vec::new(), BTreeMap::new(), ClusterTime(0));
-        let mut service =
-            Self { store, now, size, round_trip_ms, down_until: 0, late, arrivals, final_at: None };
+        let mut service = Self {
+            kind,
+            store,
+            now,
+            size,
+            round_trip_ms,
+            down_until: 0,
+            late,
+            arrivals,
+            created: BTreeMap::new(),
+            final_at: None,
+        };
         assert!(service.execute(create(key("/_config/size"), size.to_string().into(), None)));
         service
     }
@@ -77,6 +99,10 @@ impl Service {
         self.registry().owner(ids::cluster_id)
     }
 
+    pub(super) fn token(&self) -> Token {
+        self.owner().map_or(Token::Open, Token::Owned)
+    }
+
     /// The room, and the index of its last change.
     pub(super) fn room(&self) -> Option<(Room, u64)> {
         let node = self.store.get(&key(ROOM_SUFFIX)).ok()?;
@@ -85,6 +111,9 @@ impl Service {
 
     /// The machine learns the result from its next read.
     pub(super) fn apply(&mut self, write: &Write) {
+        if let Write::Register(id, value) = write {
+            self.created.entry(*id).or_insert_with(|| value.clone());
+        }
         let command = match write.clone() {
             Write::Register(id, value) => create(key(&format!("/{id:x}")), value.into(), None),
             Write::Update(id, value) => Command::Update {
@@ -114,6 +143,9 @@ impl Service {
     }
 
     fn execute(&mut self, command: Command) -> bool {
+        if self.kind != Kind::Quorate {
+            return self.store.apply(self.now, &command).is_ok();
+        }
         let write = judge_registry_write(&self.store, command).expect("the rules allow what machines write");
         if let Some(first) = write.first {
             self.store.apply(self.now, &first).unwrap();

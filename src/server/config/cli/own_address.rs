@@ -2,11 +2,11 @@
 //! checks and corrects it (`fleet::address_watch`).
 
 use crate::discovery;
-use crate::member::notes;
 use crate::net::local_addresses::{address_towards, has_address, unless_temporary};
 use crate::net::resolver::look_up;
 use crate::server::config::peer_address::AddressSource;
 use crate::server::config::{Config, HttpUrl, InitialMember};
+use crate::server::start::record::last_peer_urls;
 use std::net::{IpAddr, SocketAddr};
 
 const NO_ENTRY: &str = "no entry of -initial-cluster has the name or an address of this machine";
@@ -20,7 +20,7 @@ pub(super) fn find(
     name: Option<&str>,
     default: &HttpUrl,
 ) -> Result<(HttpUrl, AddressSource), String> {
-    let last = notes::last_peer_urls(&config.data_dir()).unwrap_or_default();
+    let last = last_peer_urls(&config.data_dir()).unwrap_or_default();
     let last: Option<HttpUrl> = last.first().and_then(|url| url.parse().ok());
     let with_ip = |ip: IpAddr| default.with_host(&ip.to_string());
     let of_entry =

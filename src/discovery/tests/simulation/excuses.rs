@@ -1,0 +1,61 @@
+//! The two cases in which machines cannot form a cluster without an operator.
+
+use super::service::Kind;
+use super::{Host, World};
+use crate::discovery::registry::{Registration, registration_value};
+use crate::fleet::key_url;
+use crate::member::ids;
+
+impl World {
+    /// Looks at the voters of the member that has applied the most. If none has a state, it looks at a complete token.
+    pub(super) fn has_lost_majority(&self) -> bool {
+        let states = self.hosts.iter().filter_map(|host| Some(host.member.as_ref()?.replica.state()));
+        let newest = states.filter(|state| state.applied.index > 0).max_by_key(|state| state.applied.index);
+        let groups = if let Some(state) = newest {
+            vec![state.membership.voters.clone(), state.membership.voters_outgoing.clone()]
+        } else {
+            match self.service.owner() {
+                None => Vec::new(),
+                Some(owner) if owner.founders.is_empty() => {
+                    return self
+                        .losses
+                        .keys()
+                        .any(|key| self.service.created[&owner.id].contains(&key_url(*key)));
+                }
+                Some(owner) => vec![owner.founders.into_keys().collect()],
+            }
+        };
+        let is_lost = |id: &&u64| self.losses.contains_key(self.owners.get(id).unwrap_or(id));
+        groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
+    }
+
+    /// Whether registrations that no machine can use keep a token of etcd incomplete, or are half of its founders. Such a
+    /// service has no waiting room that would free them.
+    pub(super) fn has_abandoned_places(&self) -> bool {
+        let (registry, owner) = (self.service.registry(), self.service.owner());
+        let is_abandoned = |place: &&Registration| !self.hosts.iter().any(|host| self.can_use(host, place));
+        let abandoned = registry.registrations.iter().take(registry.size).filter(is_abandoned).count();
+        self.service.kind != Kind::Quorate
+            && owner
+                .map_or(abandoned > 0, |owner| !owner.founders.is_empty() && 2 * abandoned >= registry.size)
+    }
+
+    fn can_use(&self, host: &Host, place: &Registration) -> bool {
+        let is_own = |id: u64| format!("{id:x}") == place.id;
+        if self.service.kind == Kind::EtcdV3 {
+            return is_own(host.key);
+        }
+        let has_address = is_own(ids::member_id(&host.peer_urls(), "token"));
+        match &host.data {
+            Some(data) => is_own(data.id) && (has_address || self.have_all_places_keys()),
+            None => has_address && place.value == registration_value(&host.name(), &host.peer_urls()),
+        }
+    }
+
+    /// Whether the token leads to a running cluster, and each member knows the keys of all.
+    pub(super) fn have_all_places_keys(&self) -> bool {
+        let mut states = self.hosts.iter().filter_map(|host| Some(host.data.as_ref()?.replayed()));
+        self.service.owner().is_some_and(|owner| owner.present_urls.is_some())
+            && states.all(|state| state.members.values().all(|member| member.incarnation != 0))
+    }
+}
