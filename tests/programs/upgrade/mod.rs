@@ -13,6 +13,7 @@ mod places;
 mod restarts;
 mod secret;
 mod sizes;
+mod starts;
 mod takeover;
 mod users;
 mod v3;
