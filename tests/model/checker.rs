@@ -1,14 +1,17 @@
-//! Explores the early answers to keep-alives with the model checker Stateright; see README.md.
+//! Explores the early answers to keep-alives, and the start of a member, with the model checker Stateright; see README.md.
 
 mod cluster;
 mod leader;
 mod lease;
 mod network;
 mod product;
+mod starts;
 
 use cluster::{Bounds, Cluster, FIRST_TERM, Step};
 use product::{proto, replica, store};
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -73,7 +76,12 @@ impl Model for Bounds {
 }
 
 /// Visits all states within the bounds, or stops at the shortest counterexample. Returns whether all is well.
-fn search(bounds: Bounds) -> bool {
+fn search<M>(bounds: M) -> bool
+where
+    M: Model + Copy + Debug + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq + Send + Sync,
+{
     let began = Instant::now();
     let checker = bounds.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     println!("{bounds:?}: {} states in {:.0?}", checker.unique_state_count(), began.elapsed());
@@ -99,14 +107,19 @@ fn search(bounds: Bounds) -> bool {
 }
 
 fn main() -> ExitCode {
-    let numbers: Result<Vec<u8>, _> = std::env::args().skip(1).map(|argument| argument.parse()).collect();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let numbers: Result<Vec<u8>, _> = arguments.iter().map(|argument| argument.parse()).collect();
     let has_passed = match numbers.as_deref() {
-        Ok([]) => SEARCHES.into_iter().all(search),
+        Ok([]) => SEARCHES.into_iter().all(search) && starts::SEARCHES.into_iter().all(search),
+        _ if arguments == ["keep-alives"] => SEARCHES.into_iter().all(search),
+        _ if let Some(starts) = starts::SEARCHES.into_iter().find(|it| arguments == [it.name]) => {
+            search(starts)
+        }
         Ok(&[pings, keep_alives, campaigns, votes, outages]) => {
             search(Bounds { pings, keep_alives, campaigns, votes, outages })
         }
         _ => {
-            eprintln!("usage: quorate-model [PINGS KEEP_ALIVES CAMPAIGNS VOTES OUTAGES]");
+            eprintln!("usage: quorate-model [SEARCH | PINGS KEEP_ALIVES CAMPAIGNS VOTES OUTAGES]");
             return ExitCode::from(2);
         }
     };

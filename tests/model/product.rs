@@ -4,6 +4,8 @@
 
 #[path = "../../src/core/replica/borrowed.rs"]
 pub(crate) mod borrowed;
+#[path = "../../src/core/fleet/copies.rs"]
+mod copies;
 #[path = "../../src/core/replica/ttl/early_ack_note.rs"]
 mod early_ack_note;
 #[path = "../../src/core/replica/ttl/early_ack_report.rs"]
@@ -14,11 +16,17 @@ pub(crate) mod position;
 pub(crate) mod proto;
 #[path = "../../src/core/store/short_ttl.rs"]
 mod short_ttl;
+#[path = "../../src/core/fleet/start.rs"]
+pub(crate) mod start;
 #[path = "../../src/core/store/time.rs"]
 mod time;
+#[path = "../../src/core/fleet/token.rs"]
+mod token;
 
+pub(crate) use copies::{KeyOwner, urls_of_original};
 pub(crate) use early_ack_note::{EarlyAckNote, Receiver, Stored};
 pub(crate) use early_ack_report::EarlyAckReport;
+pub(crate) use token::{Token, TokenOwner, key_url};
 
 pub(crate) mod replica {
     pub(crate) use super::borrowed;
