@@ -29,7 +29,7 @@ impl World {
         groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
     }
 
-    /// Whether registrations that no machine can use keep a token of etcd incomplete, or are half of its founders. Such a
+    /// Whether abandoned or outdated registrations keep a token of etcd incomplete, or are half of its founders. Such a
     /// service has no waiting room that would free them.
     pub(super) fn has_abandoned_places(&self) -> bool {
         let (registry, owner) = (self.service.registry(), self.service.owner());
@@ -42,13 +42,15 @@ impl World {
 
     fn can_use(&self, host: &Host, place: &Registration) -> bool {
         let is_own = |id: u64| format!("{id:x}") == place.id;
+        let is_current = place.value == registration_value(&host.name(), &host.peer_urls());
         if self.service.kind == Kind::EtcdV3 {
-            return is_own(host.key);
+            // Until the token is complete, an outdated name or address can keep another machine out.
+            return is_own(host.key) && (is_current || self.service.owner().is_some());
         }
         let has_address = is_own(ids::member_id(&host.peer_urls(), "token"));
         match &host.data {
             Some(data) => is_own(data.id) && (has_address || self.have_all_places_keys()),
-            None => has_address && place.value == registration_value(&host.name(), &host.peer_urls()),
+            None => has_address && is_current,
         }
     }
 

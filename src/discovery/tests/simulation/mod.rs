@@ -21,6 +21,7 @@ mod start;
 mod transport;
 
 use crate::fleet::start::Record;
+use crate::replica::{Input, MemberChange, Token};
 use accidents::{Accident, Background};
 use member::{Data, Member};
 use process::Process;
@@ -41,6 +42,9 @@ const EXCUSE_AFTER_MS: u64 = 20_000;
 
 /// systemd starts a process again after this time.
 const RESTART_MS: u64 = 1_000;
+
+/// How often the operator looks at the members.
+const OPERATOR_MS: u64 = 10_000;
 
 struct Host {
     name: u64,
@@ -295,6 +299,23 @@ impl World {
         self.is_calm = true;
     }
 
+    /// The manual asks for `member update` if an initial member has moved while its place belonged to its address.
+    fn update_moved_founder(&mut self) {
+        let leads = |host: &Host| host.member.as_ref().is_some_and(|member| member.replica.status().leads);
+        let Some(leader) = self.hosts.iter().position(leads) else { return };
+        let members = self.member(leader).replica.state().members.clone();
+        let change = self.hosts.iter().find_map(|host| {
+            let (id, peer_urls) = (host.data.as_ref()?.id, host.peer_urls());
+            let listed = members.get(&id)?;
+            (listed.incarnation == 0 && listed.peer_urls != peer_urls)
+                .then_some(MemberChange::Move { id, peer_urls })
+        });
+        if let Some(change) = change {
+            let token = Token(self.fresh());
+            self.post(leader, Input::Change { token, change });
+        }
+    }
+
     fn run(&mut self) -> Result<Outcome, &'static str> {
         self.prepare_disks();
         self.run_faults()?;
@@ -309,6 +330,9 @@ impl World {
                 if self.now >= self.hosts[at].stopped_at + RESTART_MS {
                     self.start(at);
                 }
+            }
+            if self.service.kind == Kind::EtcdV2 && self.now.is_multiple_of(OPERATOR_MS) {
+                self.update_moved_founder();
             }
             self.step()?;
             if self.hosts.iter().all(|host| host.acknowledged_at > began) {
