@@ -93,6 +93,8 @@ pub enum Bug {
     OnlySurvivorProves,
     /// Nearly full disks make all members refuse renewals, but keys still expire.
     TimeRunsWithoutRenewals,
+    /// A recovery saves its new position with the keys of the last checkpoint.
+    RecoveredKeysNotSaved,
 }
 
 impl Bug {
@@ -105,6 +107,7 @@ impl Bug {
             Self::FoundingsAlike => Some("the last copy of the acknowledged write"),
             Self::OnlySurvivorProves => Some("the lost voters have elected a leader"),
             Self::TimeRunsWithoutRenewals => Some("a live service has expired"),
+            Self::RecoveredKeysNotSaved => Some("states differ at"),
             _ => None,
         }
     }
@@ -154,6 +157,7 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::FoundingsAlike,
     Bug::OnlySurvivorProves,
     Bug::TimeRunsWithoutRenewals,
+    Bug::RecoveredKeysNotSaved,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -188,9 +192,10 @@ impl Options {
                 Self { errors: calm.errors.map(|it| Errors { first: Error::LosesQuorum, ..it }), ..calm }
             }
             Bug::TimeRunsWithoutRenewals => Self { shortage_every_ms: 10_000, ..self },
+            Bug::RecoveredKeysNotSaved => self.with_errors(seed),
             _ => self,
         };
-        // Accidents would switch off the invariants that must find the bug.
+        // Accidents would switch off checks that must find the bug.
         Self { bug: Some(bug), accident_every_ms: 0, ..options }
     }
 }

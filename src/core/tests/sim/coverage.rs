@@ -165,6 +165,10 @@ const CONDITIONS: &[(Scenario, &[&str])] = &[
             "heartbeats during an fsync",
             "membership changes applied before their fsync",
             "stored commit indexes before a membership change",
+            // Raft's invariants after an accident.
+            "commits after a recovery",
+            "commits after a second bootstrap",
+            "commits beside a possible second history",
             // Votes.
             "candidates with an older log",
             "second candidates in a term",
@@ -200,6 +204,9 @@ const CONDITIONS: &[(Scenario, &[&str])] = &[
         Scenario::Errors,
         &[
             "changes with a voter that missed the roll call",
+            "commits after a recovery",
+            "commits after a second bootstrap",
+            "commits beside a possible second history",
             "disputes that only an unlisted member shows",
             "recoveries refused: a leader",
             "recoveries refused: a newer log",

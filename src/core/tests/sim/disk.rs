@@ -7,6 +7,7 @@
 
 use crate::bugs::Bug;
 use crate::coverage::Coverage;
+use crate::world::FIRST;
 use quorate_core::proto::state::Membership;
 use quorate_core::proto::state::record::Body;
 use quorate_core::replica::{LogPosition, LogWrite, Recovered, Recoveries, State};
@@ -36,6 +37,7 @@ impl Job {
 pub struct Copy {
     log: Log,
     checkpoints: Vec<State>,
+    history: Option<usize>,
 }
 
 impl Copy {
@@ -66,6 +68,8 @@ pub struct Disk {
     log: Log,
     /// In the order of their positions.
     checkpoints: Vec<State>,
+    /// The history of the data, see `world::histories`. `None` if it may mix two of them.
+    pub history: Option<usize>,
     /// Unsynced writes, with the time at which they will be synced.
     pub queue: VecDeque<(u64, Job)>,
     /// The checkpoint that is being written, and when it will be complete.
@@ -116,6 +120,7 @@ impl Disk {
         Self {
             log: Log { base: state.applied, entries: vec![], hard_state },
             checkpoints: vec![state.clone()],
+            history: Some(FIRST),
             queue: VecDeque::new(),
             checkpointing: None,
             clock: None,
@@ -137,12 +142,12 @@ impl Disk {
     }
 
     pub fn copy(&self) -> Copy {
-        Copy { log: self.log.clone(), checkpoints: self.checkpoints.clone() }
+        Copy { log: self.log.clone(), checkpoints: self.checkpoints.clone(), history: self.history }
     }
 
     /// Replaces the log and checkpoints with an older copy.
     pub fn restore(&mut self, copy: Copy) {
-        (self.log, self.checkpoints) = (copy.log, copy.checkpoints);
+        (self.log, self.checkpoints, self.history) = (copy.log, copy.checkpoints, copy.history);
         (self.clock, self.lost_entries) = (None, false);
         self.objectors.clear();
     }
@@ -150,7 +155,11 @@ impl Disk {
     /// Replaces the log and checkpoints with the state of a member that continues alone.
     pub fn reset(&mut self, alone: &Recovered) {
         self.log = Log { base: alone.base, entries: vec![], hard_state: alone.hard_state.clone() };
-        self.checkpoints = vec![alone.state.clone()];
+        let mut state = alone.state.clone();
+        if self.bug == Some(Bug::RecoveredKeysNotSaved) {
+            state.store.clone_from(&self.checkpoints.last().expect("there is always a checkpoint").store);
+        }
+        self.checkpoints = vec![state];
     }
 
     /// Completes all pending writes, as before an orderly stop.
@@ -381,6 +390,12 @@ impl Disk {
 
     pub fn last_index(&self) -> u64 {
         self.log.entries.last().map_or(self.log.base.index, |e| e.index)
+    }
+
+    /// The term and the index of the last entry, in the order in which Raft compares logs.
+    pub fn log_end(&self) -> (u64, u64) {
+        let last = self.log.entries.last().map_or(self.log.base, LogPosition::of);
+        (last.term, last.index)
     }
 
     pub fn hard_state(&self) -> &HardState {

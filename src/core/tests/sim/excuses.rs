@@ -37,10 +37,14 @@ macro_rules! excuses {
 
 excuses! {
     // Checks that are skipped.
-    SecondHistory: "An accident may have begun a second history. The invariants of Raft no longer apply.",
+    SecondHistory: "An accident may have begun a second history. Answers and convergence are no longer checked.",
         [Faults 25, Restored 25, ShortMemory 30];
-    OperatorBeganHistory: "The operator has recovered a member, or bootstrapped again. The invariants of Raft no longer apply.",
+    OperatorBeganHistory: "The operator has recovered a member, or bootstrapped again. The ledger replaces the checks of answers.",
         [Faults 8, Restored 11, ShortMemory 8, Fleet 12, Errors 100];
+    UnsoundQuorum: "A quorum counts a member of another history, or one that breaks a lost promise. Raft cannot hold in that history.",
+        [Faults 14, Restored 15, ShortMemory 17, Fleet 1, Errors 1];
+    MixedLog: "A member has taken entries of another history. Raft's invariants leave it out until it gets a snapshot.",
+        [Faults 10, Restored 10, ShortMemory 12, Fleet 1, Errors 1];
     WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
         [Faults 25, Restored 25, ShortMemory 30];
     UnclearMajority: "The voters may change, or one must wait. The phase with a healed majority moves to the end of the run.",

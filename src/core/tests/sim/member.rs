@@ -5,7 +5,8 @@ use crate::disk::{Copy, Disk};
 use quorate_core::proto::command::{Operation, request::Body};
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{
-    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, SpaceLevel, State, Survivors,
+    COMMAND_VERSION, CommandVersions, Input, LogPosition, LogRead, RaftStatus, Replica, SpaceLevel, State,
+    Survivors,
 };
 use quorate_core::store::Store;
 use raft::eraftpb::{ConfState, Message};
@@ -16,10 +17,18 @@ use std::time::Duration;
 pub struct Arrived {
     pub message: Box<Message>,
     pub state: Box<State>,
+    /// The history of the sender.
+    pub sent_in: Option<usize>,
     /// The leader waits for the result of the transfer.
     pub sender_waits: bool,
     /// The status of the member when it began to build the state.
     pub begun: Option<RaftStatus>,
+}
+
+/// A member joins this history when one of these snapshots is on its disk, see `world::histories`.
+pub struct Arrival {
+    pub history: usize,
+    pub snapshots: Vec<LogPosition>,
 }
 
 /// The binary of a member. Runs with upgrades have two, of which only the newer one supports in-order creation.
@@ -54,6 +63,9 @@ pub struct Member {
     pub snapshots: VecDeque<Arrived>,
     /// When the first of `snapshots` is begun or finished.
     pub load_at: u64,
+    pub arrival: Option<Arrival>,
+    /// The entries that other histories have offered to this process.
+    pub foreign_entries: BTreeSet<LogPosition>,
     /// Until then, the member takes entries only for a part of each second.
     pub holds_until: u64,
     pub has_held_entries: bool,
@@ -119,6 +131,8 @@ impl Member {
             log_reads: vec![],
             snapshots: VecDeque::new(),
             load_at: 0,
+            arrival: None,
+            foreign_entries: BTreeSet::new(),
             holds_until: 0,
             has_held_entries: false,
             membership: ConfState::default(),

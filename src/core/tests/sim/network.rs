@@ -18,12 +18,12 @@ use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The content of a packet.
+/// The content of a packet. A frame and a snapshot also name the history of their sender, see `world::histories`.
 pub enum Wire {
     /// Raft messages, forwarded requests, signals, and the sender's status.
-    Frame(Box<Outgoing>),
+    Frame(Box<Outgoing>, Option<usize>),
     /// Raft's message, and the state.
-    Snapshot(Box<Message>, Box<State>),
+    Snapshot(Box<Message>, Box<State>, Option<usize>),
     /// The result of a snapshot transfer, for its sender.
     SnapshotSent(bool),
     /// A connection to the sender was established.
@@ -103,7 +103,7 @@ impl Network {
             return false;
         }
         if let Some(path) = self.paths.get_mut(&(from, to))
-            && let Wire::Frame(mut data) = wire
+            && let Wire::Frame(mut data, history) = wire
         {
             let urgent = Box::new(data.take_urgent());
             // The transport makes small frames.
@@ -114,7 +114,9 @@ impl Network {
                 frames.map(|(frame, is_urgent)| (path.send(now, &frame, is_urgent), frame)).collect();
             for (passage, frame) in timed {
                 match passage {
-                    Passage::ArrivesAt(at) => self.put(at, Packet { from, to, wire: Wire::Frame(frame) }),
+                    Passage::ArrivesAt(at) => {
+                        self.put(at, Packet { from, to, wire: Wire::Frame(frame, history) });
+                    }
                     Passage::StallsUntil(at) => {
                         self.put(at, Packet { from: to, to: from, wire: Wire::Unreachable });
                         self.put(at + 1, Packet { from: to, to: from, wire: Wire::Connected });
@@ -126,7 +128,7 @@ impl Network {
         }
         let straggler = rng.random_range(0..100) < self.straggler_percent;
         let at = now + rng.random_range(1..=if straggler { STRAGGLER_MS } else { self.delay_ms });
-        if let Wire::Frame(frame) = &mut wire {
+        if let Wire::Frame(frame, history) = &mut wire {
             if let Some(leader_status) =
                 frame.leader_status.as_mut().filter(|_| self.bug == Some(Bug::WallClock))
             {
@@ -140,7 +142,7 @@ impl Network {
                         batch.session ^= rng.next_u64();
                     }
                 }
-                let wire = Wire::Frame(copy);
+                let wire = Wire::Frame(copy, *history);
                 let late = at + rng.random_range(0..200);
                 self.put(late, Packet { from, to, wire });
             }

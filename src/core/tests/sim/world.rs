@@ -14,6 +14,7 @@ mod faults;
 mod fleet;
 mod group_faults;
 mod handshake;
+mod histories;
 mod ledger;
 mod lies;
 mod lifecycle;
@@ -37,19 +38,22 @@ mod users;
 mod v3;
 mod votes;
 
+pub use histories::FIRST;
+
 use crate::bugs::Bug;
 use crate::clients::Clients;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::excuses::{Excuse, Excuses};
-use crate::invariants::Invariants;
 use crate::invariants::ttl::TimesToLive;
 use crate::invariants::watches::Watcher;
+use crate::invariants::{Invariants, Raft};
 use crate::member::{Member, Program};
 use crate::network::{Network, Packet, Wire};
 use crate::options::Options;
 use crate::trace::Trace;
 use faults::Faults;
+use histories::{History, Origin};
 use operator::Operator;
 use quorate_core::replica::{Input, MemberInfo, Outgoing, Reply, State};
 use quorate_core::store::HistoryLimits;
@@ -79,6 +83,7 @@ pub struct World {
     services: services::Services,
     watchers: Vec<Watcher>,
     invariants: Invariants,
+    histories: Vec<History>,
     coverage: Coverage,
     /// The excuses that this run has needed so far.
     excuses: Excuses,
@@ -148,6 +153,7 @@ impl World {
                 late_ms_max(&options),
                 options.thresholds.expiries_per_entry,
             )),
+            histories: vec![History::new(Origin::FirstBootstrap)],
             coverage: Coverage::default(),
             excuses: Excuses::default(),
             usual_late_ms: usual_late_ms(&options),
@@ -178,9 +184,10 @@ impl World {
         self.coverage.note_many("expiries", self.invariants.ttl.expired);
         self.coverage.note_many("expiries after a restart of the TTL", self.invariants.ttl.restarted);
         self.coverage.note_max("max ms that an expiry was late", self.invariants.ttl.latest_ms);
-        self.coverage.note_many("keep-alives acknowledged early", self.invariants.confirmations.early_acks);
-        self.coverage
-            .note_many("read indexes without a heartbeat", self.invariants.confirmations.short_reads);
+        for Raft { confirmations, .. } in &self.invariants.raft {
+            self.coverage.note_many("keep-alives acknowledged early", confirmations.early_acks);
+            self.coverage.note_many("read indexes without a heartbeat", confirmations.short_reads);
+        }
         self.coverage.note_many("simulated ms", self.now);
         self.coverage
     }
@@ -270,7 +277,9 @@ impl World {
                 self.invariants.abandoned.noticed(tokens);
                 self.coverage.note("writes abandoned");
             }
-            self.invariants.confirmations.requested(self.now, member.id, &input);
+            if let Some(history) = member.disk.history {
+                self.invariants.raft[history].confirmations.requested(self.now, member.id, &input);
+            }
             replica.step(now, input);
         }
     }
@@ -295,17 +304,18 @@ impl World {
                 Wire::SnapshotSent(ok) => Input::SnapshotSent { peer: from, ok },
                 Wire::Unreachable => Input::Unreachable { peer: from },
                 Wire::PortClosed => Input::PortClosed { peer: from },
-                Wire::Snapshot(message, state) if !lost && self.options.load_ms > 0 => {
-                    self.queue_snapshot(at, message, Box::new(v3::loaded_by(&self.options, to, &state)));
-                    continue;
-                }
-                Wire::Snapshot(message, state) => {
-                    let result = Packet { from: to, to: from, wire: Wire::SnapshotSent(!lost) };
-                    self.network.deliver_at(result, self.now + 1);
-                    if lost {
+                Wire::Snapshot(message, state, sent_in) => {
+                    let state = Box::new(v3::loaded_by(&self.options, to, &state));
+                    if !lost && self.options.load_ms > 0 {
+                        self.queue_snapshot(at, message, state, sent_in);
                         continue;
                     }
-                    Input::Snapshot { message, state: Box::new(v3::loaded_by(&self.options, to, &state)) }
+                    let result = Packet { from: to, to: from, wire: Wire::SnapshotSent(!lost) };
+                    self.network.deliver_at(result, self.now + 1);
+                    if !lost {
+                        self.receive(at, sent_in, Input::Snapshot { message, state });
+                    }
+                    continue;
                 }
                 Wire::Hello
                 | Wire::ReportRequest
@@ -316,7 +326,7 @@ impl World {
                 | Wire::Removed => continue,
                 _ if lost => continue,
                 Wire::Connected => Input::Connected { peer: from },
-                Wire::Frame(frame) => {
+                Wire::Frame(frame, sent_in) => {
                     let Outgoing { messages, forwarded, leader_status, signals } = *frame;
                     let confirms_read =
                         |m: &raft::eraftpb::Message| m.get_msg_type() == MessageType::MsgReadIndexResp;
@@ -326,7 +336,11 @@ impl World {
                         }
                     }
                     let (sender, messages) = self.attribute_by_bug(from, at, messages);
-                    self.input(at, Input::Frame { from: sender, messages, forwarded, leader_status });
+                    self.receive(
+                        at,
+                        sent_in,
+                        Input::Frame { from: sender, messages, forwarded, leader_status },
+                    );
                     if signals.is_empty() {
                         continue;
                     }

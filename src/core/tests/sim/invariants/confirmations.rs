@@ -14,7 +14,7 @@ use quorate_core::proto::peer::signal::Kind;
 use quorate_core::replica::{Input, Outgoing, RaftStatus, Reply, State, Token};
 use quorate_core::store::v3::Command;
 use quorate_core::store::{ClusterTime, Store};
-use raft::eraftpb::{ConfState, MessageType};
+use raft::eraftpb::{ConfState, Message, MessageType};
 use std::collections::BTreeMap;
 
 /// The last time at which each member has sent a kind of confirmation, by term and member.
@@ -29,7 +29,7 @@ struct Leadership {
 }
 
 /// The cluster at the start of a request.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Start {
     at: u64,
     committed: u64,
@@ -139,6 +139,28 @@ impl Confirmations {
                 self.notes.insert((pong.noted_term, member), now);
             }
         }
+    }
+
+    /// Call when a member gets messages from another history, whose own instance has seen them in `sent`.
+    pub fn received_foreign(&mut self, now: u64, from: u64, messages: &[Message]) {
+        for message in messages {
+            match message.get_msg_type() {
+                MessageType::MsgHeartbeatResponse => {
+                    self.heartbeat_responses.insert((message.term, from), now);
+                }
+                // The round may have begun at any time.
+                MessageType::MsgReadIndex => {
+                    self.rounds.entry(message.entries[0].data.clone()).or_default();
+                }
+                MessageType::MsgReadIndexResp => self.forget_reads(),
+                _ => {}
+            }
+        }
+    }
+
+    /// Call when a leader of another history may confirm one of the running reads.
+    pub fn forget_reads(&mut self) {
+        self.reads.clear();
     }
 
     pub fn answered(&mut self, member: u64, reply: &Reply, state: &State) {

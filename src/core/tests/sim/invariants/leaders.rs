@@ -12,16 +12,12 @@ pub struct Leaders {
 
 impl Leaders {
     /// Call after each step. Returns whether the member is a new leader.
-    pub fn check(&mut self, member: u64, status: RaftStatus, black_box: bool) -> bool {
+    pub fn check(&mut self, member: u64, status: RaftStatus) -> bool {
         if !status.leads {
             return false;
         }
         let known = self.by_term.insert(status.term, member);
-        assert!(
-            black_box || known.is_none_or(|known| known == member),
-            "two leaders in term {}",
-            status.term
-        );
+        assert!(known.is_none_or(|known| known == member), "two leaders in term {}", status.term);
         known.is_none()
     }
 

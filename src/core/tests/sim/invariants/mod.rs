@@ -51,6 +51,14 @@ pub struct Invariants {
     /// The highest revision in any answer to a v3 client.
     pub observed_revision: i64,
     // The following invariants inspect the members.
+    pub abandoned: Abandoned,
+    /// One for each history, see `world::histories`.
+    pub raft: Vec<Raft>,
+}
+
+/// The invariants of Raft for the members of one bootstrap or recovery.
+#[derive(Default)]
+pub struct Raft {
     pub same_state: SameState,
     pub leaders: Leaders,
     pub log_matching: LogMatching,
@@ -60,7 +68,6 @@ pub struct Invariants {
     pub membership: Membership,
     pub roll_calls: RollCalls,
     pub monotonic: Monotonic,
-    pub abandoned: Abandoned,
 }
 
 impl Invariants {
@@ -73,16 +80,8 @@ impl Invariants {
             revisions: Revisions::default(),
             leases: Leases::default(),
             observed_revision: 0,
-            same_state: SameState::default(),
-            leaders: Leaders::default(),
-            log_matching: LogMatching::default(),
-            durability: Durability::default(),
-            confirmations: Confirmations::default(),
-            promises: Promises::default(),
-            membership: Membership::default(),
-            roll_calls: RollCalls::default(),
-            monotonic: Monotonic::default(),
             abandoned: Abandoned::default(),
+            raft: vec![Raft::default()],
         }
     }
 }

@@ -43,6 +43,12 @@ impl RollCalls {
         }
     }
 
+    /// Call when a member gets messages from another history.
+    pub fn received_foreign(&mut self, from: u64, messages: &[Message]) {
+        let answers = messages.iter().filter(|it| it.get_msg_type() == MessageType::MsgHeartbeatResponse);
+        answers.for_each(|answer| self.sent(from, answer));
+    }
+
     fn sent(&mut self, member: u64, message: &Message) {
         let is_question = message.get_msg_type() == MessageType::MsgHeartbeat;
         let leader = if is_question { member } else { message.to };

@@ -3,9 +3,9 @@
 //!
 //! | situation | checks |
 //! | --- | --- |
-//! | the members with data recognize the wiped ones | all invariants on the members with data; progress if they are a quorum |
+//! | the members with data recognize the wiped ones | the answers of the members with data; progress if they are a quorum |
 //! | one of them accepts a wiped member, or a restore may go unnoticed | only the next row, because a second history may begin |
-//! | always | each second history is reported when its members meet the others |
+//! | always | the invariants of Raft within each history (`histories`); each second history is reported when its members meet the others |
 
 use super::operator::RESTORE_MS;
 use super::{TICK_MS, World};
@@ -27,14 +27,9 @@ impl World {
         self.options.accident_every_ms > 0
     }
 
-    /// Whether the invariants apply to this member, and to its answers.
+    /// Whether the events and the answers of this member must fit those of all others.
     pub(super) fn is_checked(&self, at: usize) -> bool {
         !(self.may_have_forked || (self.has_accidents() && self.members[at].is_wiped()))
-    }
-
-    /// Whether the invariants that look inside a member apply too.
-    pub(super) fn is_inspected(&self, at: usize) -> bool {
-        self.is_checked(at) && !self.options.black_box
     }
 
     pub(super) fn cause_accident(&mut self) {
@@ -112,7 +107,7 @@ impl World {
     }
 
     /// Call when a member is recovered, or founds a cluster again. The checks of `ledger` and `recovery`
-    /// replace the invariants of Raft.
+    /// replace those of the clients.
     pub(super) fn begin_history(&mut self) {
         self.excuse(Excuse::OperatorBeganHistory);
         self.may_have_forked = true;

@@ -1,7 +1,7 @@
 //! A write is acknowledged only after the cluster has its founding. Without that value, another bootstrap with the
 //! same settings could overwrite the write.
 
-use super::World;
+use super::{FIRST, World};
 use crate::bugs::Bug;
 use crate::options::Options;
 use quorate_core::proto::peer::signal::Kind;
@@ -33,7 +33,8 @@ impl World {
                         .as_ref()
                         .is_some_and(|it| it.state().store.lease(lease).is_none())
                 };
-                applied.ttl <= 0 || !self.invariants.confirmations.lease_of(*token).is_some_and(lacks)
+                applied.ttl <= 0
+                    || !self.invariants.raft[FIRST].confirmations.lease_of(*token).is_some_and(lacks)
             }
             _ => false,
         };

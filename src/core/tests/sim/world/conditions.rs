@@ -1,7 +1,7 @@
 //! Counts the situations in which a safety condition of the core decides. Without them, a missing condition would
 //! change nothing, and no invariant could notice it. `coverage` requires each of them.
 
-use super::World;
+use super::{FIRST, World};
 use crate::member::Member;
 use quorate_core::replica::{Input, LogPosition, Replica, Token};
 use raft::eraftpb::{Message, MessageType};
@@ -18,7 +18,7 @@ impl World {
         let (status, state) = (replica.status(), replica.state());
         match input {
             Input::Read { .. } | Input::SharedRead { .. } => {
-                let lags = state.applied.index < invariants.durability.committed();
+                let lags = state.applied.index < invariants.raft[FIRST].durability.committed();
                 coverage.note_if(lags, "reads at a member that lacks a committed entry");
                 if status.leads {
                     let mut others = members.iter().filter_map(|it| it.replica.as_ref()).map(Replica::status);
@@ -61,7 +61,7 @@ impl World {
             let has_changed = !membership.voters.is_empty() && *membership != state.membership;
             self.coverage.note_if(!installs && has_changed, "membership changes applied before their fsync");
         }
-        if status.commit > self.invariants.durability.committed() {
+        if status.commit > self.invariants.raft[FIRST].durability.committed() {
             let lacks = |id: &u64| self.members[(id - 1) as usize].disk.last_index() < status.commit;
             self.coverage.note_if(state.membership.voters.iter().any(lacks), "commits that a voter lacks");
             self.coverage.note_if(disk.last_index() < status.commit, "commits that the leader's disk lacks");

@@ -21,8 +21,8 @@ impl World {
         self.votes.note_write(self.now, &write);
         if let Some(snapshot) = write.install.as_ref().filter(|_| !self.options.black_box) {
             stored::check_snapshot(&self.members[at].disk, snapshot);
-            if self.is_checked(at) {
-                self.invariants.same_state.installed(snapshot);
+            if let Some(history) = self.history_of(at) {
+                self.invariants.raft[history].same_state.installed(snapshot);
             }
         }
         let latency = if write.install.is_some() { self.options.install_ms } else { self.options.sync_ms };
@@ -90,18 +90,13 @@ impl World {
 
     /// Reports a write as persisted. Returns `None` if the member crashed before.
     fn synced(&mut self, at: usize, write: &LogWrite) -> Option<()> {
-        let disk = &self.members[at].disk;
-        if self.is_inspected(at) {
-            let committed = self.invariants.durability.committed();
-            stored::check_commit(disk, committed, &self.invariants.same_state, &mut self.coverage);
-        }
-        if let Some(first) = write.entries.first().filter(|_| self.is_checked(at)) {
-            let before = first.index.checked_sub(1).and_then(|index| disk.term_at(index));
-            if !self.options.black_box {
-                self.invariants.log_matching.logged(&write.entries, before);
-            }
-            let again = self.invariants.log_matching.copies(&write.entries);
-            self.coverage.note_many("requests twice in the log", again);
+        self.finish_arrival(at);
+        if let Some(history) = self.history_of(at) {
+            let (disk, raft) = (&self.members[at].disk, &mut self.invariants.raft[history]);
+            stored::check_commit(disk, raft.durability.committed(), &raft.same_state, &mut self.coverage);
+            let before = write.entries.first().and_then(|first| disk.term_at(first.index.checked_sub(1)?));
+            raft.log_matching.logged(&write.entries, before);
+            self.coverage.note_many("requests twice in the log", raft.log_matching.copies(&write.entries));
         }
         self.coverage.note_many("installs", u64::from(write.install.is_some()));
         self.maybe_crash_between(at, true)?;

@@ -1,7 +1,7 @@
 //! Executes the effects of a core in the same order as the server. The member can crash between any
 //! two effects.
 
-use super::{World, overload};
+use super::{FIRST, World, overload};
 use crate::bugs::Bug;
 use crate::clients::Outcome;
 use crate::disk::Job;
@@ -65,64 +65,77 @@ impl World {
     /// Checks the invariants that hold after every step of a core, even if the member crashes
     /// before it executes the effects.
     fn observe(&mut self, at: usize, events: &[store::Outcome]) {
-        if !self.is_checked(at) {
-            return;
+        self.follow_history(at);
+        if self.is_checked(at) {
+            self.count_step(at);
+            for outcome in events {
+                self.applied(at as u64 + 1, &outcome.event);
+            }
+            let Some(replica) = &self.members[at].replica else { return };
+            let (status, state) = (replica.status(), replica.state());
+            let figures =
+                [status.term, status.leader, status.commit, state.applied.index, state.store.digest()];
+            self.trace.note(self.now, at, "= term, leader, commit, applied, digest", &figures);
         }
-        self.count_step(at);
-        let member = &self.members[at];
-        let Some(replica) = &member.replica else { return };
-        let status = replica.status();
-        for outcome in events {
-            self.applied(at as u64 + 1, &outcome.event);
+        if let Some(history) = self.history_of(at) {
+            self.check_raft(at, history);
         }
-        let (member, invariants) = (&self.members[at], &mut self.invariants);
+    }
+
+    /// Checks a member against the others of its history.
+    fn check_raft(&mut self, at: usize, history: usize) {
+        // The disks of these members may lack entries that they have acknowledged.
+        let is_gone = |id: &u64| {
+            self.has_forgotten(history, *id) || (history == FIRST && self.operator.lost.contains(id))
+        };
+        let gone: Vec<u64> = self.members.iter().map(|member| member.id).filter(is_gone).collect();
+        let is_checked = self.is_checked(at);
+        let (members, raft) = (&self.members, &mut self.invariants.raft[history]);
+        let member = &members[at];
         let Some(replica) = &member.replica else { return };
-        let digest = replica.state().store.digest();
-        let applied = replica.state().applied.index;
-        let figures = [status.term, status.leader, status.commit, applied, digest];
-        self.trace.note(self.now, at, "= term, leader, commit, applied, digest", &figures);
-        let elected = invariants.leaders.check(member.id, status, self.options.black_box);
+        let (status, state) = (replica.status(), replica.state());
+
+        let elected = raft.leaders.check(member.id, status);
         self.coverage.note_many("elections", u64::from(elected));
-        if self.options.black_box {
-            return;
-        }
-        let state = replica.state();
-        invariants.same_state.digest(state);
+        raft.same_state.digest(state);
         if elected {
-            Leaders::complete(replica, &invariants.same_state);
+            Leaders::complete(replica, &raft.same_state);
             Membership::leads(member.id, state);
         }
-        invariants.confirmations.step(self.now, member.id, status, state);
-        invariants.monotonic.step(member.id, member.run, status, state);
-        invariants.roll_calls.check(state, &mut self.coverage);
-        let members = &self.members;
-        let lost = &self.operator.lost;
-        let last_on_disk =
-            |id: u64| if lost.contains(&id) { applied } else { members[(id - 1) as usize].disk.last_index() };
-        if invariants.membership.check(state, last_on_disk) {
+        raft.confirmations.step(self.now, member.id, status, state);
+        raft.monotonic.step(member.id, member.run, status, state);
+        raft.roll_calls.check(state, &mut self.coverage);
+        let last_on_disk = |id: u64| {
+            if gone.contains(&id) {
+                state.applied.index
+            } else {
+                members[(id - 1) as usize].disk.last_index()
+            }
+        };
+        if raft.membership.check(state, last_on_disk) && is_checked {
             self.operator.check_removal(&member.membership, state);
         }
+
         // An entry needs a quorum of the membership at the time of its commit. That is the current
         // one, the one before this step, or the one of another member that was the leader.
         let others = members.iter().filter_map(|m| m.replica.as_ref()).map(|r| &r.state().membership);
         let memberships: Vec<_> = [&state.membership, &member.membership].into_iter().chain(others).collect();
         let on_quorum = |index: u64| {
-            let terms: BTreeSet<u64> = members.iter().filter_map(|m| m.disk.term_at(index)).collect();
+            let stored = members.iter().filter_map(|m| m.disk.term_at(index));
+            let terms: BTreeSet<u64> = stored.chain([status.term]).collect();
             terms.into_iter().any(|term| {
                 let at = LogPosition { index, term };
-                // Lost and restored machines had the entries that they acknowledged.
                 let holds = |id: &u64| {
                     let member = &members[(*id - 1) as usize];
-                    lost.contains(id) || member.restored || member.disk.holds(at)
+                    gone.contains(id) || member.restored || member.disk.holds(at)
                 };
                 memberships.iter().any(|membership| quorum(membership, holds))
             })
         };
-        let commits = invariants.durability.check(member.id, status, state, on_quorum);
-        self.coverage.note_many("commits", commits);
-        let membership = state.membership.clone();
-        self.members[at].membership = membership;
-        if elected {
+        let commits = raft.durability.check(member.id, status, state, on_quorum);
+        self.members[at].membership = state.membership.clone();
+        self.count_commits(history, commits);
+        if elected && is_checked {
             self.read_at_deposed_leaders(at, status.term);
         }
     }
@@ -149,7 +162,9 @@ impl World {
     fn execute_all(&mut self, at: usize, effects: Effects) -> Option<()> {
         let mut ordered: Vec<Effect> = Vec::new();
         effects.in_order(|effect| ordered.push(effect));
-        self.invariants.roll_calls.observe(at as u64 + 1, &ordered);
+        if let Some(history) = self.history_of(at) {
+            self.invariants.raft[history].roll_calls.observe(at as u64 + 1, &ordered);
+        }
         let installs = |effect: &Effect| matches!(effect, Effect::Write(write) if write.install.is_some());
         match self.options.bug {
             Some(Bug::RepliesBeforePublish) => {
@@ -180,7 +195,7 @@ impl World {
                     outgoing.leader_status = self.false_status(at, to).or(outgoing.leader_status);
                 }
                 self.check_protection_of_renewals(at, &outgoing);
-                self.send(at, to, Wire::Frame(Box::new(outgoing)));
+                self.send(at, to, Wire::Frame(Box::new(outgoing), self.members[at].disk.history));
             }
             Effect::Write(write) => self.queue_write(at, write),
             Effect::Publish => {
@@ -219,7 +234,8 @@ impl World {
             }
             Effect::SendSnapshot(snapshot) => {
                 self.coverage.note("snapshots sent");
-                self.send(at, snapshot.to, Wire::Snapshot(snapshot.message, snapshot.state));
+                let history = self.members[at].disk.history;
+                self.send(at, snapshot.to, Wire::Snapshot(snapshot.message, snapshot.state, history));
             }
             Effect::ReadLog(read) => self.queue_read(at, read),
             Effect::Compact(upto) => self.queue(at, self.now, Job::Compact(upto)),
@@ -269,8 +285,10 @@ impl World {
         self.answer_service(at, &reply);
         self.patients.answer(&reply);
         let Member { replica: Some(replica), view, .. } = &self.members[at] else { return };
-        if self.is_inspected(at) {
-            self.invariants.confirmations.answered(at as u64 + 1, &reply, replica.state());
+        // A lease is a promise to a client, which no second history keeps.
+        let is_promise = self.is_checked(at) || matches!(reply, Reply::Read { .. });
+        if let Some(history) = self.history_of(at).filter(|_| is_promise) {
+            self.invariants.raft[history].confirmations.answered(at as u64 + 1, &reply, replica.state());
         }
         self.ledger.answer(&reply, replica.state());
         let (token, outcome): (Token, _) = match reply {
@@ -294,15 +312,17 @@ impl World {
             return;
         }
         let member = &self.members[at];
-        if let Wire::Frame(frame) = &wire
-            && self.is_inspected(at)
+        if let Wire::Frame(frame, _) = &wire
+            && let Some(history) = self.history_of(at)
         {
-            if self.invariants.promises.sent(frame, member) {
+            let has_forgotten = self.has_forgotten(history, member.id);
+            let raft = &mut self.invariants.raft[history];
+            if !has_forgotten && raft.promises.sent(frame, member) {
                 self.excuses = self.excuses.with(Excuse::RestoredCandidate);
             }
-            self.invariants.confirmations.sent(self.now, member.id, frame);
+            raft.confirmations.sent(self.now, member.id, frame);
         }
-        let has_requests = matches!(&wire, Wire::Frame(frame) if !frame.forwarded.is_empty());
+        let has_requests = matches!(&wire, Wire::Frame(frame, _) if !frame.forwarded.is_empty());
         let packet = Packet { from: member.id, to, wire };
         if !self.network.send(self.now, packet, &mut self.rng) && has_requests {
             self.note_lost_requests(at);

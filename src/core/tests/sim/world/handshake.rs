@@ -2,8 +2,8 @@
 //! that it lists must know the sender and its data directory, and the sender must have authenticated its
 //! identity.
 
-use super::World;
 use super::lies::LIAR;
+use super::{FIRST, World};
 use crate::bugs::Bug;
 use crate::excuses::Excuse;
 use crate::network::{Packet, Wire};
@@ -280,7 +280,7 @@ impl World {
     }
 
     pub(super) fn is_removed(&self, id: u64) -> bool {
-        self.invariants.membership.is_removed(id) || self.has_committed_change((id - 1) as usize)
+        self.invariants.raft[FIRST].membership.is_removed(id) || self.has_committed_change((id - 1) as usize)
     }
 
     /// Whether this member's log contains a committed membership change that is not applied. The

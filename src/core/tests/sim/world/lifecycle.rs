@@ -154,7 +154,11 @@ impl World {
         member.shown_disputes.clear();
         member.paused_until = 0;
         member.down_until = down_until;
+        member.foreign_entries.clear();
         member.disk.crash(&mut self.rng, &mut self.coverage);
+        self.finish_arrival(at);
+        let member = &mut self.members[at];
+        member.arrival = None;
         if power_failure {
             self.network.drop_packets_of(member.id);
         } else {
@@ -220,7 +224,7 @@ impl World {
 
     /// Starts a checkpoint if enough entries were applied since the last one.
     pub(super) fn maybe_checkpoint(&mut self, at: usize) {
-        let is_checked = self.is_checked(at) && !self.options.black_box;
+        let history = self.history_of(at);
         let duration = match self.options.checkpoint_ms {
             0 => 0,
             ms => self.rng.random_range(0..ms),
@@ -233,8 +237,8 @@ impl World {
         {
             member.checkpointed = state.applied.index;
             member.disk.checkpointing = Some((self.now + duration, state.clone()));
-            if is_checked {
-                self.invariants.same_state.head(state);
+            if let Some(history) = history {
+                self.invariants.raft[history].same_state.head(state);
             }
         }
     }

@@ -12,7 +12,7 @@ use quorate_core::fleet::{
     Action, Event, JoinRequest, Judgement, Machine, MemberStart, NoAnswer, OwnState, Readiness, Refusal,
     Settings, StartSignal, Token,
 };
-use quorate_core::replica::{self, COMMAND_VERSION, Input, Lineage, State};
+use quorate_core::replica::{self, COMMAND_VERSION, Input, Lineage, LogPosition, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -386,12 +386,17 @@ impl World {
     }
 
     /// A machine without data becomes the member `given`, whose earlier machine is lost.
-    fn take_id(&mut self, id: u64, given: u64, disk: Disk) {
+    fn take_id(&mut self, id: u64, given: u64, mut disk: Disk) {
         assert!(self.operator.lost.remove(&given), "machine {id} takes the id of the living member {given}");
         self.operator.lost.insert(id);
         let process = self.machines.processes.remove(&id).expect("the process runs");
         self.machines.processes.insert(given, process);
-        let member = &mut self.members[(given - 1) as usize];
+        let at = (given - 1) as usize;
+        self.leave_history(at);
+        if disk.last_index() == LogPosition::FOUNDING.index {
+            disk.history = Some(self.bootstrap_of(given));
+        }
+        let member = &mut self.members[at];
         member.incarnation += 1 << 32;
         (member.disk, member.removed, member.has_flag, member.must_recover) = (disk, false, false, None);
         self.process(given).task = self.start_member(given);

@@ -22,7 +22,13 @@ const HOLD_MS: std::ops::Range<u64> = 500..6_000;
 
 impl World {
     /// All records of a snapshot have arrived.
-    pub(super) fn queue_snapshot(&mut self, at: usize, message: Box<Message>, state: Box<State>) {
+    pub(super) fn queue_snapshot(
+        &mut self,
+        at: usize,
+        message: Box<Message>,
+        state: Box<State>,
+        sent_in: Option<usize>,
+    ) {
         // If the connection breaks, the leader sends another snapshot while this one is built.
         let sender_waits = self.healing || self.rng.random_range(0..4) > 0;
         if !sender_waits {
@@ -34,7 +40,7 @@ impl World {
         } else {
             self.coverage.note("snapshots that waited for another one");
         }
-        member.snapshots.push_back(Arrived { message, state, sender_waits, begun: None });
+        member.snapshots.push_back(Arrived { message, state, sent_in, sender_waits, begun: None });
     }
 
     /// The process has ended, so the transfers to it fail.
@@ -102,7 +108,7 @@ impl World {
     fn finish_snapshot(&mut self, at: usize) {
         let arrived = self.take_snapshot(at);
         self.note_changes_without_keys(at, &arrived);
-        self.input(at, Input::Snapshot { message: arrived.message, state: arrived.state });
+        self.receive(at, arrived.sent_in, Input::Snapshot { message: arrived.message, state: arrived.state });
         if !self.members[at].replica.as_ref().is_some_and(Replica::awaits_snapshot) {
             return;
         }

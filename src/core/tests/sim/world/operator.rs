@@ -206,7 +206,7 @@ impl World {
     pub(super) fn wipe(&mut self, at: usize) {
         self.coverage.note("machines wiped");
         let id = at as u64 + 1;
-        let disk = if id <= self.options.members && self.rng.random_range(0..4) != 0 {
+        let mut disk = if id <= self.options.members && self.rng.random_range(0..4) != 0 {
             Disk::founding(&self.founding, self.options.bug)
         } else {
             let Some(newest) = self.newest_state() else { return };
@@ -219,8 +219,11 @@ impl World {
         let down_until = self.now + self.rng.random_range(1..RESTORE_MS);
         self.stop(at, down_until, true);
         self.trace.note(self.now, at, "wiped", &[]);
+        self.leave_history(at);
+        // Without accidents, the product must keep the member from beginning a history.
         if self.has_accidents() {
             self.excuse(Excuse::WipedMember);
+            disk.history = Some(self.bootstrap_of(id));
         }
         let member = &mut self.members[at];
         member.incarnation += 1 << 32;
@@ -302,6 +305,7 @@ impl World {
 
     pub(super) fn restore(&mut self, at: usize, copy: Copy) {
         self.stop(at, self.now + RESTORE_MS, true);
+        self.leave_history(at);
         let member = &mut self.members[at];
         (member.restored, member.copy) = (true, None);
         member.disk.restore(copy);

@@ -1,6 +1,7 @@
 //! Plays what the program does for `quorate recover` and `-force-new-cluster`, and when a member gives way.
 
 use super::faults::PAUSE_MS;
+use super::histories::Origin;
 use super::{TICK_MS, World};
 use crate::bugs::Bug;
 use crate::excuses::Excuse;
@@ -132,7 +133,11 @@ impl World {
             member.down_until = self.now + TICK_MS;
             return None;
         }
+        self.leave_history(at);
+        let history = self.add_history(Origin::Recovery);
+        let member = &mut self.members[at];
         member.disk.reset(&alone);
+        member.disk.history = Some(history);
         // `-force-new-cluster` also works on a member that was removed.
         member.removed = false;
         self.errors.recoveries.extend(member.disk.recoveries.own.last().map(|it| (member.id, it.clone())));
