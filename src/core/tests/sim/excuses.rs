@@ -149,7 +149,7 @@ excuses! {
         [Sick 5];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
-    LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",
+    LateExpiry: "A key expires late. Near its deadline, a member paused or held entries, a clock jumped, or a disk failed.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Sick 1];
 }
 

@@ -68,7 +68,6 @@ pub struct Member {
     pub foreign_entries: BTreeSet<LogPosition>,
     /// Until then, the member takes entries only for a part of each second.
     pub holds_until: u64,
-    pub has_held_entries: bool,
     /// The membership after the last step.
     pub membership: ConfState,
     /// Identifies the data directory.
@@ -134,7 +133,6 @@ impl Member {
             arrival: None,
             foreign_entries: BTreeSet::new(),
             holds_until: 0,
-            has_held_entries: false,
             membership: ConfState::default(),
             incarnation: id,
             announced: false,

@@ -6,6 +6,7 @@ mod bootstrap;
 mod byzantine;
 mod conditions;
 mod convergence;
+mod delays;
 mod discovery;
 mod disks;
 mod effects;
@@ -87,8 +88,7 @@ pub struct World {
     coverage: Coverage,
     /// The excuses that this run has needed so far.
     excuses: Excuses,
-    /// An expiry that is later than this needs an excuse.
-    usual_late_ms: u64,
+    delays: delays::Delays,
     trace: Trace,
     faults: Faults,
     operator: Operator,
@@ -156,7 +156,7 @@ impl World {
             histories: vec![History::new(Origin::FirstBootstrap)],
             coverage: Coverage::default(),
             excuses: Excuses::default(),
-            usual_late_ms: usual_late_ms(&options),
+            delays: delays::Delays::new(usual_late_ms(&options)),
             trace: Trace::new(),
             faults: Faults::default(),
             operator: Operator::default(),
@@ -219,6 +219,7 @@ impl World {
         let next = next.max(self.now + 1);
         self.invariants.ttl.time_passed(next - self.now, self.members.iter().any(Member::leads));
         self.now = next;
+        self.follow_delays();
         for at in 0..self.members.len() {
             let member = &self.members[at];
             if member.crash_at.is_some_and(|crash| crash <= self.now) {

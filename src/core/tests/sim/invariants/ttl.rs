@@ -82,9 +82,10 @@ impl TimesToLive {
     }
 
     /// Call when the first member applies an event. `event_at` returns the event at an index.
-    pub fn applied<'a>(&mut self, event: &Event, event_at: impl Fn(u64) -> Option<&'a Event>) {
+    /// For an expiry, returns the cluster time at which it was due.
+    pub fn applied<'a>(&mut self, event: &Event, event_at: impl Fn(u64) -> Option<&'a Event>) -> Option<u64> {
         if event.action != Action::Expire {
-            return;
+            return None;
         }
         let before = event.prev_node.as_ref().expect("an expired key has a previous node");
         let deadline = before.deadline().expect("an expired key had a deadline").0;
@@ -108,9 +109,11 @@ impl TimesToLive {
             }
         }
         self.last_entry.1 += 1;
-        let late = event.time.0 - deadline.max(self.full_at);
+        let due = deadline.max(self.full_at);
+        let late = event.time.0 - due;
         self.expired += 1;
         self.latest_ms = self.latest_ms.max(late);
         assert!(late <= self.late_ms_max, "{key:?} expired {late} ms late");
+        Some(due)
     }
 }

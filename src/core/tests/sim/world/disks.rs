@@ -44,6 +44,9 @@ impl World {
             (ms, Some((last, _))) if *last > self.now + ms => *last,
             (ms, last) => last.map_or(self.now, |(last, _)| self.now.max(*last)) + ms,
         };
+        if slow {
+            self.note_delay(due);
+        }
         self.queue(at, due, Job::Write(write));
     }
 

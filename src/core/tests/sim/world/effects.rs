@@ -146,13 +146,9 @@ impl World {
             let history = &self.invariants.history;
             let refreshed = event.refresh && event.node.expires();
             self.coverage.note_many("refreshes", u64::from(refreshed));
-            self.invariants.ttl.applied(event, |index| history.event(index).map(|event| &**event));
-            if self.invariants.ttl.latest_ms > self.usual_late_ms {
-                let causes = ["pauses", "suspensions", "clock jumps", "disk slow", "disk space low"];
-                let has_cause = causes.iter().any(|fault| self.coverage.count(fault) > 0)
-                    || self.members.iter().any(|member| member.has_held_entries);
-                assert!(has_cause, "a key has expired {} ms late", self.invariants.ttl.latest_ms);
-                self.excuse(Excuse::LateExpiry);
+            let due = self.invariants.ttl.applied(event, |index| history.event(index).map(|event| &**event));
+            if let Some(due) = due {
+                self.check_delay(due, event.time.0);
             }
         }
     }

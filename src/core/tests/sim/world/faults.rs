@@ -220,6 +220,7 @@ impl World {
             member.clock.suspend(self.now, self.now + ms);
         }
         self.clients.on_member_paused(target, ms);
+        self.note_delay(self.now + ms);
     }
 
     /// Changes the rate of a member's clock. In half of the cases, the clock also jumps ahead.
@@ -233,6 +234,7 @@ impl World {
             let ms = self.rng.random_range(JUMP_MS);
             clock.jump(self.now, ms);
             self.invariants.ttl.clock_jumped(ms);
+            self.note_delay(self.now);
         }
     }
 
@@ -250,6 +252,8 @@ impl World {
                 if self.rng.random_range(0..2) == 0 {
                     disk.full_until = self.now + self.rng.random_range(SPACE_MS);
                 }
+                let until = disk.low_space_until.max(disk.full_until);
+                self.note_delay(until);
             }
         }
     }

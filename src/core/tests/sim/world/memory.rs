@@ -161,8 +161,10 @@ impl World {
         let member = &mut self.members[at];
         let now = member.clock.read(self.now);
         let holds = member.holds_until > self.now && now.subsec_millis() >= OPEN_MS;
-        member.has_held_entries |= holds;
         member.replica.as_mut()?.hold_entries(holds);
+        if holds {
+            self.note_delay(self.members[at].holds_until);
+        }
         holds.then(|| Duration::from_secs(now.as_secs() + 1))
     }
 }
