@@ -1,9 +1,9 @@
 //! Membership changes.
 //!
 //! A new member is added as a learner, which replicates but has no vote. The leader makes it a
-//! voter when it has caught up, so a quorum never waits for an empty member. A standby stays a
-//! learner until it is promoted. Each change adds or removes a single member, and only one
-//! change is in progress at a time (the simple protocol of `raft`).
+//! voter when it has caught up and announced its data directory, so a quorum never waits for an
+//! empty member. A standby stays a learner until it is promoted. Each change adds or removes a
+//! single member, and only one change is in progress at a time (the simple protocol of `raft`).
 //!
 //! The leader queues, checks and proposes the requests (`propose`). `state::changes` applies them on
 //! every member, and `removals` decides when a removal is answered. With `healing`, the leader also makes

@@ -227,12 +227,16 @@ impl ChangeQueue {
 }
 
 /// Returns the step that makes one learner a voter. It must have caught up and must not be a standby.
+///
+/// It must also have announced its data directory. Until then, an empty machine at its address gets its id, and
+/// would be a voter without the log and the votes of this one.
 fn promotion_of_learner(node: &RaftNode, peers: &Peers) -> Option<Step> {
     // The state of raft's `Progress` does not matter. After a snapshot, it is `Probe` until the next
     // write.
     let state = node.state();
     let member = state.membership.learners.iter().copied().find(|id| {
-        state.members.get(id).is_some_and(|info| !info.standby) && peers.has_caught_up(node, *id)
+        state.members.get(id).is_some_and(|info| !info.standby && info.incarnation != 0)
+            && peers.has_caught_up(node, *id)
     })?;
     Some(Step { kind: ChangeKind::Vote, member, reason: HealingReason::Unspecified, successor: Some(member) })
 }

@@ -26,8 +26,8 @@
 //!   answers within an election timeout. An empty cluster accepts writes until the members meet.
 //! - The flags of wiped members name only each other. Both clusters then serve clients, with the
 //!   alarm. Only a single empty member is suspended, and only if the caller has a certificate.
-//! - A member is wiped before the others have recorded its data directory, which they do when it
-//!   first gets healthy. They accept it, and it may vote twice. Until then, the false reports of one
+//! - An initial member is wiped before the others have recorded its data directory, which they do when
+//!   it first gets healthy. They accept it, and it may vote twice. Until then, the false reports of one
 //!   member can also suspend others in a cluster of any size.
 //! - In the timeline above, the new leader compacts its log and restarts before L returns. It may
 //!   then overwrite the last copy of w with a snapshot, and raises no alarm.

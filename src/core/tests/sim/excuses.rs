@@ -115,8 +115,6 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
         [Fleet 1, Errors 1];
-    IdOfLostNewcomer: "A machine gets the id of a member that has never announced itself. That is not simulated.",
-        [Fleet 1, Group 1];
     NoPlace: "A machine stays outside, because the cluster is full.",
         [Fleet 47, Group 65, Errors 25];
 

@@ -25,6 +25,7 @@ mod lost_voters;
 mod machines;
 mod many_leases;
 mod memory;
+mod newcomers;
 mod operator;
 mod outages;
 mod overload;
@@ -96,6 +97,7 @@ pub struct World {
     ledger: ledger::Ledger,
     lies: lies::Lies,
     fleet: fleet::Fleet,
+    newcomers: newcomers::Newcomers,
     votes: votes::Votes,
     machines: machines::Machines,
     group_faults: group_faults::GroupFaults,
@@ -164,6 +166,7 @@ impl World {
             ledger: ledger::Ledger::default(),
             lies: lies::Lies::default(),
             fleet: fleet::Fleet::default(),
+            newcomers: newcomers::Newcomers::default(),
             votes: votes::Votes::default(),
             machines: machines::Machines::default(),
             group_faults: group_faults::GroupFaults::default(),
@@ -368,6 +371,7 @@ impl World {
         self.try_to_connect(at);
         if self.heals() {
             self.keep_up(at);
+            self.maybe_end_short_life(at);
         }
     }
 

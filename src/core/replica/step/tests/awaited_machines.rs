@@ -53,7 +53,7 @@ fn the_ttls_begin_when_the_awaited_machine_serves() {
     let mut net = recovered();
     for id in [3, 4] {
         net.change(1, add(id)).unwrap();
-        net.join(id);
+        net.join_unannounced(id);
         net.run(50);
         announce(&mut net, id);
     }

@@ -21,6 +21,26 @@ fn a_new_member_is_a_learner_until_it_has_caught_up() {
     assert_eq!(net.members[&1].state().members, net.members[&2].state().members);
 }
 
+/// Until then, an empty machine at its address would get its id.
+#[test]
+fn a_learner_gets_a_vote_only_after_it_has_announced_its_data_directory() {
+    let mut net = Net::founded(1..=1);
+    net.change(1, add(2)).unwrap();
+    net.join_unannounced(2);
+    net.run(40);
+    assert_eq!(net.members[&2].state().applied, net.members[&1].state().applied);
+    assert_eq!(net.voters(), [1]);
+
+    // Its machine gets a new image. With a vote, the empty member would now block all writes.
+    net.join_unannounced(2);
+    net.cut.insert(2);
+    assert!(net.write(1, "meanwhile"));
+    net.cut.clear();
+    net.step(2, Input::Announce { token: Token(1), name: "m2".into(), client_urls: vec![] });
+    net.run(40);
+    assert_eq!(net.voters(), [1, 2]);
+}
+
 #[test]
 fn a_standby_gets_a_vote_only_after_its_promotion() {
     let mut net = Net::founded(1..=3);

@@ -382,6 +382,7 @@ fn acknowledge_all(replica: &mut Replica) {
 #[test]
 fn a_learner_gets_its_vote_without_another_write() {
     let mut state = founding();
+    std::sync::Arc::make_mut(&mut state.members).get_mut(&2).unwrap().incarnation = 2;
     state.membership = raft::eraftpb::ConfState::from((vec![1], vec![2]));
     let mut replica = start_only_voter(state);
     persist(&mut replica);

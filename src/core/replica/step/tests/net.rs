@@ -195,8 +195,13 @@ impl Net {
             .is_none_or(|member| [0, self.incarnation(peer)].contains(&member.state().incarnation_of(peer)))
     }
 
-    /// Starts a new member without any state.
+    /// Starts a new member without any state, which announces itself.
     pub(super) fn join(&mut self, id: u64) {
+        self.join_unannounced(id);
+        self.step(id, Input::Announce { token: Token(97), name: info(id).name, client_urls: vec![] });
+    }
+
+    pub(super) fn join_unannounced(&mut self, id: u64) {
         let members = self.members[&self.leader()].state().members.as_ref().clone();
         self.start(id, State::joining(7, members, LIMITS), LogPosition::default(), HardState::default());
     }

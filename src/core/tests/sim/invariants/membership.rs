@@ -1,5 +1,6 @@
 //! All members have the same membership at each index, and it changes by simple changes only.
-//! Removed members do not return, and a learner becomes a voter only after it has caught up.
+//! Removed members do not return, and a learner becomes a voter only after it has caught up and
+//! announced its data directory.
 
 use quorate_core::replica::State;
 use raft::eraftpb::ConfState;
@@ -55,6 +56,7 @@ impl Membership {
         assert!(ids.is_disjoint(&state.removed), "a removed member returned");
         if let Some((_, before)) = known.filter(|_| first) {
             for voter in now.0.difference(&before.0) {
+                assert_ne!(state.members[voter].incarnation, 0, "any disk could be the new voter {voter}");
                 let last = last_on_disk(*voter);
                 assert!(
                     last + MISSING_MAX >= index,

@@ -206,8 +206,10 @@ impl World {
             Effect::Recoveries => self.save_recoveries(at),
             Effect::Split => self.note_split(at),
             Effect::LostEntries(lost) => {
+                let id = at as u64 + 1;
+                let emptied =
+                    self.operator.lost.contains(&id) || self.has_taken_id(id) || self.may_have_forked;
                 let member = &mut self.members[at];
-                let emptied = self.operator.lost.contains(&member.id) || self.may_have_forked;
                 assert!(!lost || member.restored || emptied, "member {} has lost no entries", member.id);
                 (member.disk.lost_entries, member.restored) = (lost, lost);
                 if !lost && self.is_checked(at) {

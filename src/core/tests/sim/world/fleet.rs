@@ -7,7 +7,6 @@ use super::{TICK_MS, World};
 use crate::excuses::{Excuse, Excuses};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
-use quorate_core::fleet::{Judgement, Verdict};
 use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
     Description, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
@@ -90,7 +89,7 @@ impl World {
     }
 
     /// A machine mostly goes for good only if the voters that stay are a quorum. A vote transfer may be under way.
-    fn may_go(&mut self, id: u64) -> bool {
+    pub(super) fn may_go(&mut self, id: u64) -> bool {
         let is_reckless = self.rng.random_range(0..150) == 0;
         let goes = |voter: &u64| {
             *voter == id
@@ -150,6 +149,7 @@ impl World {
             kind => {
                 let (id, standby) = (self.add_machine(), kind == 3);
                 self.fleet.manual.extend(standby.then_some(id));
+                self.maybe_shorten_life(id);
                 MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby }
             }
         };
@@ -342,18 +342,12 @@ impl World {
         }
 
         let is_full = state.members.len() >= healing.members_max && allowed.has(Excuse::NoPlace);
-        let gets_other_id = |id: u64| {
-            let judgement =
-                self.members.iter().position(Member::leads).and_then(|at| self.judgement_of(id, at));
-            matches!(judgement, Some(Judgement::Answer(Verdict::Admitted { id: given })) if given != id)
-        };
         let is_waiting = |member: &&Member| {
             (!member.stopped || self.is_outside(member.id))
                 && !state.removed.contains(&member.id)
                 && !state.members.contains_key(&member.id)
                 && (!is_full || self.would_admit(member.id))
                 && !self.is_left_behind(member.id, allowed)
-                && !(allowed.has(Excuse::IdOfLostNewcomer) && gets_other_id(member.id))
         };
         self.living().find(is_waiting).map(|member| format!("machine {} has not joined", member.id))
     }

@@ -317,8 +317,9 @@ impl World {
 
     /// Announces the name of a member, once per run.
     pub(super) fn announce(&mut self, at: usize) {
+        let is_short_lived = self.is_short_lived(at as u64 + 1);
         let member = &mut self.members[at];
-        if member.announced || member.announcing || member.removed {
+        if member.announced || member.announcing || member.removed || is_short_lived {
             return;
         }
         member.announcing = true;

@@ -230,6 +230,7 @@ impl World {
     /// Lets each machine go on whose action has ended.
     pub(super) fn run_machines(&mut self) {
         self.claim_token();
+        self.empty_refused_machines();
         for id in self.ids() {
             self.follow_member(id);
             self.forward_client(id);
@@ -339,10 +340,11 @@ impl World {
                     self.coverage.note("members joined");
                     self.members[at].disk = disk;
                     self.start_member(id)
-                } else if self.may_have_forked && self.operator.lost.contains(&given) {
+                } else if self.operator.lost.contains(&given) {
+                    self.revive_newcomer(given);
                     return self.take_id(id, given, disk);
                 } else {
-                    // The invariants of Raft assume one disk for each id, so the machine waits for a new one.
+                    assert!(self.may_have_forked, "machine {id} gets the id of the living member {given}");
                     Task::Until(now + 1_000, None)
                 }
             }

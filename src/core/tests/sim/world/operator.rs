@@ -46,6 +46,12 @@ impl Operator {
         self.pending.values().any(|until| *until > now)
     }
 
+    pub(super) fn forget_death(&mut self, id: u64) {
+        for lost in self.lost_before_removal.values_mut() {
+            lost.remove(&id);
+        }
+    }
+
     /// Checks that the removal of a voter has left a quorum, unless machines died after the request.
     pub(super) fn check_removal(&self, before: &ConfState, state: &State) {
         let gone: Vec<_> = before.voters.iter().filter(|id| state.removed.contains(id)).collect();
@@ -64,7 +70,7 @@ impl World {
         let states = self
             .members
             .iter()
-            .filter(|m| !m.is_wiped() || self.is_settling)
+            .filter(|m| !m.is_wiped() || self.is_settling || self.has_taken_id(m.id))
             .filter_map(|m| m.replica.as_ref())
             .map(Replica::state);
         states.max_by_key(|state| state.applied)

@@ -43,6 +43,10 @@ impl Votes {
         }
     }
 
+    pub(super) fn forget_death(&mut self, id: u64) {
+        self.died_at.remove(&id);
+    }
+
     pub(super) fn note_write(&mut self, now: u64, write: &LogWrite) {
         for entry in write.entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal) {
             if (entry.term, entry.index) > self.proposed.0 {
