@@ -127,8 +127,6 @@ excuses! {
         [Fleet 1, Group 1];
     FirstSlowWrite: "All disks become slow, and one costs a vote before the leader has measured any of them.",
         [Group 1];
-    ZoneAnnouncedLate: "Just after the bootstrap, a vote moves to a zone whose voter has not announced its zone yet.",
-        [Group 1];
     ZoneFailedDuringTransfer: "A zone fails while it has two of four votes. It gets its power back.",
         [Group 2];
 

@@ -16,7 +16,7 @@
 //! A voter with low disk space gives its vote to a standby whose space is two levels better. With a smaller
 //! difference, the votes would circle while all disks are near their reserve.
 
-use crate::proto::command::{ChangeKind, HealingReason};
+use crate::proto::command::{ChangeKind, HealingReason, Presence};
 use crate::proto::peer::{Outlook, Safety, SpaceLevel};
 use crate::replica::state::healing::Healing;
 use crate::replica::state::members::MemberInfo;
@@ -94,6 +94,11 @@ impl Seat<'_> {
 
     fn zone(&self) -> &str {
         &self.info.description.zone
+    }
+
+    /// Whether the member has not described itself yet, and so may be in any zone.
+    fn has_unknown_zone(&self) -> bool {
+        self.zone().is_empty() && self.info.description.presence() == Presence::Unknown
     }
 
     /// Whether both seats seem to belong to the same machine.
@@ -370,7 +375,8 @@ impl<'a> Cluster<'a> {
 
         // With a difference of one, a vote transfer would only exchange the two numbers.
         let most = self.voters().map(|voter| self.votes_in_zone(voter)).max()?;
-        let spreads = !successor.zone().is_empty() && self.votes_in_zone(successor) + 2 <= most;
+        let unknown = self.voters().filter(|voter| voter.has_unknown_zone()).count();
+        let spreads = !successor.zone().is_empty() && self.votes_in_zone(successor) + unknown + 2 <= most;
         spreads.then(|| Step::promote(successor, HealingReason::Zones))
     }
 }

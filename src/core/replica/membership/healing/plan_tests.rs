@@ -7,7 +7,7 @@
 #![expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime of `Cluster`")]
 
 use super::*;
-use crate::proto::command::{Newcomer, Presence};
+use crate::proto::command::Newcomer;
 use crate::proto::peer::Attendance;
 use crate::proto::state::StandbyKind;
 use crate::replica::membership::healing::places::gives_way;
@@ -139,6 +139,11 @@ fn the_next_step_follows_the_rules() {
         (3, "v:zone=a v:zone=a v:zone=b v:zone=c", "Demote 2 TooManyVoters"),
         (3, "v:zone=a v:zone=a v:zone=b s:zone=b s", ""),
         (3, "v:zone=a v:zone=a v:zone=b:silent=2 s:zone=c", ""),
+        // A voter that has not described itself may be in the zone of the standby.
+        (3, "v:zone=a v:zone=a v:joins s:zone=c", ""),
+        (3, "v:zone=a v:zone=a v s:zone=c", "Vote 4 Zones"),
+        (3, "v:zone=a v:zone=a v:zone=b:joins s:zone=c", "Vote 4 Zones"),
+        (5, "v:zone=a v:zone=a v:zone=a v:zone=b v:joins s:zone=c", "Vote 6 Zones"),
         (3, "v:declines v v s", "Vote 4 Declines"),
         (3, "v:declines v v v", "Demote 1 Declines"),
         // A machine with a new disk, and machines that flap.

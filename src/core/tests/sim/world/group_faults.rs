@@ -128,8 +128,6 @@ impl World {
     pub(super) fn slow_down_all_disks(&mut self) {
         self.coverage.note("periods with slow disks");
         self.votes.take_moves();
-        let state = self.newest_state().expect("a member has the data");
-        let lacks_zone = state.members.values().any(|info| info.description.presence() == Presence::Unknown);
         // The first slow write may wait for a request, and takes up to a round.
         let (mut slowest, measured_at) = (BTreeSet::new(), self.now + 2 * SLOW_SYNC_MS.end);
         for round in 0..10 {
@@ -143,7 +141,7 @@ impl World {
             }
             self.step_for(SLOW_SYNC_MS.end);
         }
-        self.check_moves_with_slow_disks(&slowest, measured_at, lacks_zone);
+        self.check_moves_with_slow_disks(&slowest, measured_at);
         for member in &mut self.members {
             member.disk.sync_takes_ms = 0;
         }

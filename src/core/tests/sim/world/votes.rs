@@ -148,20 +148,11 @@ impl World {
     }
 
     /// Checks the moves of votes while all disks were slow. Before `measured_at`, the leader cannot
-    /// tell that from a failure of a disk in `slowest`, whose first write takes the vote delay. With
-    /// `lacks_zone`, a member had not announced its zone when the disks became slow.
-    pub(super) fn check_moves_with_slow_disks(
-        &mut self,
-        slowest: &BTreeSet<u64>,
-        measured_at: u64,
-        lacks_zone: bool,
-    ) {
+    /// tell that from a failure of a disk in `slowest`, whose first write takes the vote delay.
+    pub(super) fn check_moves_with_slow_disks(&mut self, slowest: &BTreeSet<u64>, measured_at: u64) {
         let moves = self.votes.take_moves();
         let reasons: Vec<HealingReason> = moves.iter().map(|(healed, _)| healed.reason).collect();
         let Some((first, proposed_at)) = moves.first() else { return };
-        if lacks_zone && [HealingReason::Zones, HealingReason::TooManyVoters].starts_with(&reasons) {
-            return self.excuse(Excuse::ZoneAnnouncedLate);
-        }
         let (replacement, repair) = reasons.split_at(reasons.len().min(2));
         // The successor may be in the wrong zone, which one more transfer repairs.
         let has_reason = slowest.contains(&first.member)
