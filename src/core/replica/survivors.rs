@@ -133,8 +133,9 @@ pub(crate) fn assess(
         members_in(report).iter().find(|member| member.id == id)?.peer_urls.first().cloned()
     };
     let answering_urls = others().filter_map(url_of).collect();
-    let has_more =
-        |(id, report): &(u64, &Report)| is_removed(id) && log_end(report) > log_end(reports[&node.id()]);
+    let has_more = |(id, report): &(u64, &Report)| {
+        (is_removed(id) || awaits_removal(report)) && log_end(report) > log_end(reports[&node.id()])
+    };
     let removed_with_more = others().filter(has_more).map(|(id, _)| name(id)).collect();
     Ok(Survivors { last: node.log().last_position(), missing, answering, answering_urls, removed_with_more })
 }
@@ -149,8 +150,17 @@ pub(crate) fn can_elect(reports: &BTreeMap<u64, &Report>) -> bool {
                 .get(voter)
                 .is_some_and(|it| !it.abstains && log_end(it) <= log_end(candidate) && hears(it))
         };
-        !candidate.abstains && voters.contains(id) && voters.iter().filter(grants).count() > voters.len() / 2
+        // A removed voter cannot campaign. But its refusals show the commit, so the others may elect one of them.
+        let remaining = || voters.iter().filter(|voter| *voter != id || !awaits_removal(candidate));
+        !candidate.abstains
+            && voters.contains(id)
+            && remaining().filter(grants).count() > remaining().count() / 2
     })
+}
+
+/// Whether a member knows that its removal is committed, but still votes because nobody has confirmed that.
+fn awaits_removal(report: &Report) -> bool {
+    !report.participates && !report.abstains
 }
 
 /// Whether a voter knows none of the candidate's other members, for example after a restore from an old copy. Then

@@ -97,7 +97,7 @@ excuses! {
         [Faults 2, Restored 3, ShortMemory 2, Fleet 10, Errors 3];
     RemovedMemberHasMore: "A removed member still runs, and has a newer log than the survivor. The recovery ignores it.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    RecoveryNeedsStops: "Each survivor refuses to continue alone, until the operator has stopped the others.",
+    RecoveryNeedsStops: "The newest survivor is removed or has another history, and another member tells it so. The operator stops that one.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
     SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];

@@ -1,7 +1,7 @@
 //! Wiped members, second histories, and changes of the voters right after a death.
 
 use super::Participation::{Ended, Full, Suspended};
-use super::net::{Net, add};
+use super::net::{Net, TICK, add, frame};
 use super::recovery::{copy, followers};
 use super::*;
 
@@ -162,6 +162,31 @@ fn a_restored_member_also_waits_for_the_answer_of_a_member_that_joined_after_the
     net.restart_unchanged(2);
     net.run(100);
     assert_eq!(net.members[&2].status().leader, 0, "member 3 may have acknowledged writes that both lack");
+}
+
+/// The leader dies right after it has removed a voter. Only that voter has the entry, and it cannot campaign.
+#[test]
+fn a_voter_that_knows_of_its_removal_does_not_block_a_recovery() {
+    let mut net = cluster_with_data();
+    let (leader, [removed, stays]) = (net.leader(), followers(&net));
+    net.delayed = Some((leader, stays));
+    net.slow.insert(leader);
+    net.step(leader, Input::Change { token: Token(99), change: MemberChange::Remove { id: removed } });
+    let roll_call = net.under_way.remove(0);
+    net.step(stays, frame(leader, roll_call));
+    net.finish_entry(leader);
+    for _ in 0..3 {
+        net.now += TICK;
+        net.step(leader, Input::Tick);
+    }
+    assert!(!net.members[&removed].report().participates, "it knows of the commit");
+    net.members.remove(&leader);
+    net.run(200);
+    assert!(net.members.values().all(|member| member.status().leader == 0));
+
+    let assess = |id, other| net.members[&id].assess_recovery(&[(other, net.members[&other].report())]);
+    assert_eq!(assess(stays, removed).map(|it| it.removed_with_more), Ok(vec![format!("m{removed}")]));
+    assert_eq!(assess(removed, stays).map(|it| it.removed_with_more), Ok(vec![]));
 }
 
 /// Members 4 and 5 were removed while they were away, so each of them still lists the other.

@@ -130,6 +130,19 @@ fn a_recovery_names_a_removed_member_with_a_newer_log() {
     }
 }
 
+/// The others learn of the commit when the removed voter refuses its vote, and then elect a leader.
+#[test]
+fn voters_that_are_a_quorum_after_a_committed_removal_need_no_recovery() {
+    let of_four_voters = |id, index| {
+        let mut state = state_at(index);
+        state.membership = ConfState::from((vec![1, 2, 3, 4], vec![]));
+        member_with(id, state)
+    };
+    let removed = Report { participates: false, ..of_four_voters(4, 11).report() };
+    let reports = [(2, of_four_voters(2, 10).report()), (4, removed)];
+    assert_eq!(of_four_voters(1, 10).assess_recovery(&reports), Err(Obstacle::CanElect));
+}
+
 #[test]
 fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
     let (_, mut disowning) = stranded(4, 10);

@@ -39,6 +39,10 @@ impl World {
             }
         }
         self.step_for(self.stranded_ms());
+        // The machines of a list may have bootstrapped meanwhile.
+        if let Some(keeper) = self.members.iter().position(Member::leads).filter(|_| self.has_list()) {
+            return self.keep_cluster_of(keeper);
+        }
 
         let has_data = |at: &usize| {
             let runs = |replica: &Replica| !matches!(replica.participation(), Participation::Ended(_));
@@ -64,6 +68,10 @@ impl World {
         }
         let mut recovered = survivors.into_iter().find(|at| !self.recover(&[*at]).is_empty());
         if recovered.is_none() {
+            // A survivor that lags does not know that the member with the newest log is removed.
+            let is_removed = |member: &Member| member.replica.is_some() && self.is_removed(member.id);
+            let has_cause = self.may_have_forked || self.members.iter().any(is_removed);
+            assert!(has_cause, "each survivor refuses a recovery");
             self.excuse(Excuse::RecoveryNeedsStops);
             for at in (0..self.members.len()).filter(|at| *at != newest) {
                 if self.members[at].replica.is_some() {
