@@ -111,7 +111,7 @@ excuses! {
     // What a healed cluster need not reach, see `world::convergence`.
     KnowsNoMember: "A member knows none of the present members. It cannot return, or learn of its removal.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    RemovedConfirmEachOther: "Two removed members confirm each other, and do not learn of their removal.",
+    RemovedConfirmEachOther: "Two removed members confirm each other. They list only one present member, whose report may be false.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
         [Fleet 1, Errors 1];

@@ -121,9 +121,15 @@ impl World {
         });
         let lists = |id: u64| id != member.id && replica.state().members.contains_key(&id);
         let knows_some = expected.iter().any(|at| lists(*at as u64 + 1));
+        // One report may be false, and so may the members that it introduces. Two listed members discredit another.
+        let is_discredited = |id: u64| {
+            let reporters = expected.iter().filter(|at| lists(**at as u64 + 1));
+            reporters.filter(|at| self.state_of(**at).removed.contains(&id)).count() >= 2
+        };
         let confirms = |other: &Member| {
             !expected.contains(&((other.id - 1) as usize))
                 && lists(other.id)
+                && !is_discredited(other.id)
                 && other.replica.as_ref().is_some_and(|replica| takes_part(&replica))
         };
         let is_excused = if knows_some {
