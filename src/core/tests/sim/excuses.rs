@@ -133,8 +133,8 @@ excuses! {
     // Time limits.
     SplitVote: "Four voters split two against two, so the next leader needs a second election.",
         [Sick 15];
-    LastingBacklog: "Near their limit, the members carry the load again, but keep-alives still wait after a minute.",
-        [Overload 17];
+    LastingBacklog: "Near their limit, the members still have over 500 keep-alives under way after a minute. They must grant leases again.",
+        [Overload 5];
     LeasesRefused: "Near its limit, a flooded member grants no lease for 7 s, the timeout of a request.",
         [Overload 10];
     BusyLeader: "Leases take 90 % of the leader's time, and it hands over because it answers late.",

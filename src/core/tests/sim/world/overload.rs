@@ -38,6 +38,9 @@ const BUSY_HAND_OVERS: &str = "hand-overs of a saturated leader";
 const STEP_MS: u64 = 50;
 const RECOVERY_MS: u64 = 60_000;
 
+/// The further time for members that have almost no room.
+const LATE_RECOVERY_MS: u64 = 120_000;
+
 /// From this time for a unit of work on, the members have almost no room to work a backlog off.
 const NO_ROOM_MICROS: u64 = 58;
 
@@ -168,6 +171,7 @@ impl World {
         }
         if !self.expect_recovery(&mut fleet) {
             self.excuse_backlog(Excuse::LastingBacklog, "the overload has not ended");
+            self.expect_short_backlog(&mut fleet);
         } else if seed.is_multiple_of(3) {
             self.flood(&mut fleet);
         } else {
@@ -207,6 +211,18 @@ impl World {
         self.coverage.note_max("max ms until an overload ended", self.now - begun);
         self.expect_calm(fleet);
         true
+    }
+
+    /// Keep-alives may still wait, but the members must grant leases again, for a whole TTL without a break.
+    fn expect_short_backlog(&mut self, fleet: &mut Fleet) {
+        let (deadline, mut short_since) = (self.now + LATE_RECOVERY_MS, self.now);
+        while self.now < short_since + TTL_MS {
+            assert!(self.now < deadline, "the backlog still holds up new leases");
+            self.serve(fleet, STEP_MS);
+            if (0..self.members.len()).any(|at| self.backlog_of(at).is_long) {
+                short_since = self.now;
+            }
+        }
     }
 
     /// Writes succeed within a second, and the leader stays.
