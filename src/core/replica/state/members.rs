@@ -2,6 +2,7 @@
 
 use crate::proto::command::{Description, HealingReason, HealingSettings, Newcomer, Presence};
 use crate::proto::state::StandbyKind;
+use crate::replica::state::healing::Healing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -174,6 +175,23 @@ pub enum MemberChange {
         /// Whether settings that the cluster has already stay.
         only_if_unset: bool,
     },
+}
+
+impl MemberChange {
+    /// Returns the changes for an operator's settings of self-healing. Each one must be applied before the next is sent.
+    ///
+    /// The member `id` knows the `current` settings, and would give the `first` ones to a cluster that has none.
+    /// These go first, because they have no effect once an operator has changed any setting.
+    pub fn configure(
+        id: u64,
+        settings: HealingSettings,
+        current: Option<Healing>,
+        first: Option<HealingSettings>,
+    ) -> impl Iterator<Item = Self> {
+        let first = first.filter(|_| current.is_none());
+        let first = first.map(|settings| Self::Configure { id, settings, only_if_unset: true });
+        first.into_iter().chain([Self::Configure { id, settings, only_if_unset: false }])
+    }
 }
 
 /// Why a membership change was refused. The messages are etcd's, if etcd has one for this case.

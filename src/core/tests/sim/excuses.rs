@@ -113,8 +113,6 @@ excuses! {
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     RemovedConfirmEachOther: "Two removed members confirm each other. They list only one present member, whose report may be false.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
-    HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
-        [Fleet 1, Errors 1];
     NoPlace: "A machine stays outside, because the cluster is full.",
         [Fleet 47, Group 65, Errors 25];
 

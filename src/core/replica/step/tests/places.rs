@@ -56,6 +56,29 @@ fn a_new_leader_gives_a_place_away_only_if_it_misses_the_standby_itself() {
 }
 
 #[test]
+fn an_early_change_of_the_size_leaves_self_healing_as_the_initial_members_want_it() {
+    let on = HealingSettings { is_on: Some(true), members_max: Some(4), ..HealingSettings::default() };
+    let off = HealingSettings { is_on: Some(false), ..HealingSettings::default() };
+    let size = HealingSettings { size: Some(5), ..HealingSettings::default() };
+    for (first, earlier, expected) in [
+        (Some(on), None, (true, 4, 5)),
+        (None, None, (false, 16, 5)),
+        // The member lags, and does not know that an operator has turned it off.
+        (Some(on), Some(off), (false, 16, 5)),
+    ] {
+        let mut net = Net::founded(1..=3);
+        if let Some(settings) = earlier {
+            net.change(2, MemberChange::Configure { id: 2, settings, only_if_unset: false }).unwrap();
+        }
+        for change in MemberChange::configure(1, size, None, first) {
+            net.change(1, change).unwrap();
+        }
+        let healing = net.members[&1].state().healing.unwrap();
+        assert_eq!((healing.is_on, healing.members_max, healing.size), expected, "{first:?}, {earlier:?}");
+    }
+}
+
+#[test]
 fn a_standby_gets_the_vote_of_a_removed_member_since_version_9() {
     for (version, voters) in [(8, 2), (9, 3)] {
         let mut net = Net::with_programs(&[version; 3]);

@@ -14,7 +14,7 @@ use quorate_core::replica::{
 use raft::eraftpb::{Entry, EntryType};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The most machines at a time, and in a whole run.
@@ -33,6 +33,8 @@ pub(super) struct Fleet {
     /// The zones that a scaling group has chosen.
     pub(super) zones: BTreeMap<u64, u64>,
     departures: BTreeMap<u64, Departure>,
+    /// The changes that follow each request, and the member that gets them.
+    further_changes: BTreeMap<Token, (usize, VecDeque<MemberChange>)>,
     /// The standbys that an operator has added, and has not promoted.
     manual: BTreeSet<u64>,
     /// A machine has left, so there may be fewer voters.
@@ -144,7 +146,10 @@ impl World {
                     size: Some(self.rng.random_range(1..=5)),
                     ..HealingSettings::default()
                 };
-                MemberChange::Configure { id, settings, only_if_unset: false }
+                self.fleet.has_changed_settings = true;
+                let (current, first) = (self.state_of(at).healing, self.first_settings());
+                let changes = MemberChange::configure(at as u64 + 1, settings, current, Some(first));
+                return self.request_in_turn(at, changes.collect());
             }
             kind => {
                 let (id, standby) = (self.add_machine(), kind == 3);
@@ -153,10 +158,23 @@ impl World {
                 MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby }
             }
         };
-        let changes_settings = matches!(change, MemberChange::Configure { .. });
-        self.fleet.has_changed_settings |= changes_settings;
-        self.fleet.has_changed_members |= !changes_settings;
+        self.fleet.has_changed_members = true;
         self.change(at, change);
+    }
+
+    /// Requests each change when the one before it is applied.
+    fn request_in_turn(&mut self, at: usize, mut changes: VecDeque<MemberChange>) {
+        if let Some(change) = changes.pop_front() {
+            let token = self.request_change(at, change);
+            self.fleet.further_changes.insert(token, (at, changes));
+        }
+    }
+
+    /// Call when a change is applied.
+    pub(super) fn request_further_changes(&mut self, token: Token) {
+        if let Some((at, changes)) = self.fleet.further_changes.remove(&token) {
+            self.request_in_turn(at, changes);
+        }
     }
 
     pub(super) fn begin_departure(&mut self, at: usize, presence: Presence, is_final: bool) {
@@ -319,8 +337,7 @@ impl World {
             return Some("self-healing has not begun".to_owned());
         };
         if !healing.is_on {
-            let is_excused = self.fleet.has_changed_settings && allowed.has(Excuse::HealingLeftOff);
-            return (!is_excused).then(|| "self-healing is off".to_owned());
+            return Some("self-healing is off".to_owned());
         }
         let is_lost = |id: &u64| self.operator.lost.contains(id);
         let works = |id: &u64| !is_lost(id) && !self.is_left_behind(*id, allowed);

@@ -338,6 +338,9 @@ impl World {
 
     pub(super) fn answer_operator(&mut self, token: Token, result: &Result<(u64, MemberInfo), ChangeError>) {
         self.operator.pending.remove(&token);
+        if result.is_ok() {
+            self.request_further_changes(token);
+        }
         self.answer_machine(token, &result.as_ref().map(drop).map_err(Clone::clone));
         self.coverage.note(match result {
             Ok(_) => "membership changes",
