@@ -9,6 +9,10 @@
 //! It still accepts renewals, deletes, expiries and membership changes, which use the reserve on each
 //! disk. At the quota, it accepts all writes that do not make the keyspace larger.
 //!
+//! That includes a transaction whose deletes make up for its puts, such as one that moves a job of a queue.
+//! Several of them can be in flight, and count on the same delete. So the leader accepts them only below
+//! [`ceiling`], and followers leave them to the leader.
+//!
 //! Renewals must not use up the space that deletes need. So the leader refuses them too if its disk, or
 //! those of a quorum, are exhausted ([`SpaceLevel`](crate::replica::SpaceLevel)). That counts as an
 //! outage, in which nothing expires (`ttl::outage`).
@@ -44,10 +48,19 @@ pub enum LowSpace {
 /// The writes that are still accepted while space is low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Accepted {
-    /// All writes that do not make the keyspace larger.
+    /// Like `NoGrowth`, and transactions that free as much as they need.
+    NoNetGrowth,
+    /// All writes in which no operation makes the keyspace larger.
     NoGrowth,
     RenewalsAndDeletes,
     Deletes,
+}
+
+/// The size of the keyspace at which the deletes of a transaction no longer make up for its puts, in bytes.
+pub(crate) fn ceiling(quota: u64) -> u64 {
+    /// Ordinary writes that are in flight exceed the quota too, each by up to the size of a request.
+    const MARGIN_MIN: u64 = 8 << 20;
+    quota.saturating_add(MARGIN_MIN.max(quota / 16))
 }
 
 /// Whether a request may be proposed although space is low. `store` is the applied state.
@@ -73,15 +86,18 @@ pub(crate) fn is_allowed(body: &Body, accepted: Accepted, store: &Store) -> bool
     let is_delete = matches!(write.operation(), Operation::Delete | Operation::CompareAndDelete);
     match accepted {
         _ if RaisedAlarm::owns(command.key()) => true,
-        Accepted::NoGrowth => !store.is_increased_by(&command),
+        Accepted::NoNetGrowth | Accepted::NoGrowth => !store.is_increased_by(&command),
         Accepted::RenewalsAndDeletes => is_delete || store.is_renewal(&command),
         Accepted::Deletes => is_delete,
     }
 }
 
-/// A transaction counts as its worst branch.
+/// A transaction counts as its worst branch, unless it frees what it needs.
 fn is_allowed_v3(command: &Command, accepted: Accepted, store: &Store) -> bool {
     match command {
+        _ if accepted == Accepted::NoNetGrowth => {
+            !store.is_increased_by_v3(command) || store.frees_what_it_needs(command)
+        }
         _ if accepted == Accepted::NoGrowth => !store.is_increased_by_v3(command),
         Command::Txn(txn) => !txn.any(&|op| matches!(op, Op::Put(_))),
         Command::Compact(_) | Command::Revoke(_) => true,

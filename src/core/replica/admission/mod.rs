@@ -5,7 +5,7 @@ pub(crate) mod capacity;
 
 use crate::proto::command::request::Body;
 use crate::proto::peer::{LeaderStatus, SpaceLevel};
-use crate::replica::admission::capacity::{Accepted, LowSpace, is_allowed};
+use crate::replica::admission::capacity::{Accepted, LowSpace, ceiling, is_allowed};
 use crate::replica::failure::Failure;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
@@ -56,8 +56,10 @@ impl Admission {
     /// The writes that this member still accepts. Only the leader refuses renewals, because only it can stop
     /// the clock.
     pub(crate) fn accepted(&self, node: &RaftNode, low_space: LowSpace) -> Accepted {
+        let is_at_ceiling = || node.state().store.memory_bytes() >= ceiling(node.config().quota_bytes);
         match low_space {
-            LowSpace::Quota => Accepted::NoGrowth,
+            LowSpace::Quota if node.status().leads && is_at_ceiling() => Accepted::NoGrowth,
+            LowSpace::Quota => Accepted::NoNetGrowth,
             LowSpace::Disk if node.status().leads && self.is_exhausted() => Accepted::Deletes,
             LowSpace::Disk => Accepted::RenewalsAndDeletes,
         }

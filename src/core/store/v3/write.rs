@@ -12,13 +12,14 @@ use crate::store::event::Action;
 use crate::store::key::common_prefix_len;
 use crate::store::key_range::KeyRange;
 use crate::store::lease_tree::Lease;
-use crate::store::node::{Fields, Node, Parts, is_reserved};
+use crate::store::node::{Fields, NODE_BYTES, Node, Parts, is_reserved};
 use crate::store::removed::Removed;
 use crate::store::revisions::{Change, ChangeList, Counters, Revisions};
 use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
 use crate::store::v2::apply::Timing;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum number of keys that a command removes one by one, each with a v2 event. A million would take
@@ -28,6 +29,9 @@ pub(super) const REMOVAL_EVENTS_MAX: usize = 100_000;
 
 /// A shorter transaction has too few cache misses to overlap.
 const PREFETCH_STEPS_MIN: usize = 8;
+
+/// [`Store::frees_what_it_needs`] visits at most this many keys. They outweigh the largest request.
+const CREDITED_KEYS_MAX: usize = 100_000;
 
 /// v3 does not start above this index, because revisions could overflow.
 const INDEX_MAX: u64 = 1 << 62;
@@ -174,6 +178,61 @@ impl Store {
             Command::Txn(txn) => txn.any(&|op| matches!(op, Op::Put(put) if grows(put))),
             Command::Grant { .. } => true,
             Command::Compact(_) | Command::Revoke(_) | Command::KeepAlive(_) => false,
+        }
+    }
+
+    /// Whether a transaction has deletes or shorter values that make up for its puts, if it is applied next.
+    ///
+    /// An earlier write may change its branch, or delete the same keys. So the caller must limit the growth.
+    #[must_use]
+    pub fn frees_what_it_needs(&self, command: &Command) -> bool {
+        let Command::Txn(txn) = command else { return false };
+        let Ok(plan) = Planner::new(self, None, (0, i64::MAX)).plan(txn) else { return false };
+        let mut deletes = Vec::new();
+        let mut growth = self.growth_by_puts(&plan, &mut deletes);
+        if !txn.any(&|op| matches!(op, Op::Delete(_))) {
+            return growth < 0;
+        }
+
+        // The ranges may overlap.
+        let mut credited = BTreeSet::new();
+        for node in deletes.into_iter().flat_map(|keys| self.pairs(keys)).take(CREDITED_KEYS_MAX) {
+            if growth <= 0 {
+                break;
+            }
+            if credited.insert(node.key()) {
+                growth -= (node.size() + NODE_BYTES).cast_signed();
+            }
+        }
+        growth <= 0
+    }
+
+    /// Returns how many bytes the puts of a plan add to [`Self::memory_bytes`], and collects its deletes.
+    fn growth_by_puts<'t>(&self, plan: &Plan<'t>, deletes: &mut Vec<&'t KeyRange>) -> i64 {
+        let mut growth = 0;
+        for step in plan.steps.iter() {
+            match step {
+                Step::Put(put) => growth += self.growth_by(put),
+                Step::Delete(keys) => deletes.push(keys),
+                Step::Txn(plan) => growth += self.growth_by_puts(plan, deletes),
+                Step::Range(_) => {}
+            }
+        }
+        growth
+    }
+
+    fn growth_by(&self, put: &Put) -> i64 {
+        let bytes = |length: usize| (length as u64).cast_signed();
+        match self.pair(&put.key) {
+            Some(_) if put.ignore_value => 0,
+            Some(old) => bytes(put.value.len()) - bytes(old.value_len()),
+            None => {
+                let existing = tree_key(put.key.clone()).and_then(|_| self.nodes.vacancy(&put.key));
+                let missing = existing.map_or(0..0, |existing| existing + 1..put.key.len());
+                let directories = missing.filter(|end| put.key[*end] == b'/');
+                let sizes = directories.chain([put.key.len() + put.value.len()]);
+                sizes.map(|size| bytes(size) + NODE_BYTES.cast_signed()).sum()
+            }
         }
     }
 }

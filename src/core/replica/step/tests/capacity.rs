@@ -382,3 +382,42 @@ fn a_change_of_the_alarms_holds_before_a_leader_with_a_slow_disk_has_applied_it(
         assert_eq!(write(&mut net, follower, set("v")), expected);
     }
 }
+
+#[test]
+fn transactions_that_count_on_the_same_delete_stop_at_the_ceiling() {
+    use crate::store::v3::{Command, KeyRange, Op, Put, Txn, Write};
+    let value = Bytes::from(vec![0; 1 << 20]);
+    let put = |key: &str| Op::Put(Put { key: key.to_owned().into(), value: value.clone(), ..Put::default() });
+    let delete = |key: &str| Op::Delete(KeyRange::single(key.to_owned().into()));
+    // Returns how many of the transactions have succeeded. All are in flight together.
+    let send = |net: &mut Net, at: u64, all: Vec<Vec<Op>>| {
+        net.replies.clear();
+        let write = |success| Write::new(Command::Txn(Txn { success, ..Txn::default() }));
+        let input = |(token, success)| (at, Input::WriteV3 { token: Token(token), write: write(success) });
+        net.step_all((0..).zip(all).map(input).collect());
+        net.run(8);
+        net.replies.iter().filter(|(_, reply)| matches!(reply, Reply::WriteV3 { .. })).count()
+    };
+    let mut net = Net::with_programs(&[COMMAND_VERSION; 3]);
+    net.quota = 1000;
+    (1..=3).for_each(|id| net.restart_unchanged(id));
+    net.run(60);
+    // v3 starts when the members have announced their versions.
+    for id in 1..=3 {
+        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+        net.run(5);
+    }
+    let leader = net.leader();
+    let follower = leader % 3 + 1;
+    assert_eq!(send(&mut net, leader, vec![vec![put("a0")]]), 1);
+    assert_eq!(send(&mut net, leader, vec![vec![put("b0")]]), 0, "the quota is reached");
+    assert_eq!(send(&mut net, follower, vec![vec![delete("a0"), put("b0")]]), 1);
+
+    let copies = (0..9).map(|copy| vec![delete("b0"), put(&format!("c{copy}"))]).collect();
+    assert_eq!(send(&mut net, leader, copies), 9);
+    for at in [leader, follower] {
+        assert_eq!(send(&mut net, at, vec![vec![delete("c0"), put("d0")]]), 0, "at {at}");
+    }
+    assert_eq!(send(&mut net, follower, vec![vec![delete("c1"), delete("c2")]]), 1);
+    assert_eq!(send(&mut net, follower, vec![vec![delete("c0"), put("d0")]]), 1);
+}

@@ -2,6 +2,7 @@
 
 mod both_apis;
 mod effort;
+mod growth;
 mod limits;
 mod model;
 mod random;
