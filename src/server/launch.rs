@@ -145,6 +145,9 @@ impl Server {
         let (data_dir, member, start) =
             launch.get_data((way, locked), disk, &serving, &peer_listeners, agent.as_ref()).await?;
         launch.report_leftovers(&serving.handle, has_flag)?;
+        if let Some(settings) = start.first_healing_settings() {
+            serving.handle.set_first_healing(settings);
+        }
         let routes = launch.peer_routes(&serving.handle, &data_dir, &member, &start)?;
 
         let identity = member.identity.clone();

@@ -81,10 +81,17 @@ impl Handle {
         }
     }
 
+    /// Sets the settings that this member gives to a cluster without any. An operator's change builds on them.
+    pub(crate) fn set_first_healing(&self, settings: HealingSettings) {
+        _ = self.0.first_healing.set(settings);
+    }
+
     /// Changes some settings of self-healing. Returns when this member has applied the change.
     pub async fn configure_healing(&self, settings: HealingSettings) -> Result<(), MembersError> {
-        let id = self.status().id;
-        self.change_members(MemberChange::Configure { id, settings, only_if_unset: false }).await?;
+        let first = self.0.first_healing.get().copied();
+        for change in MemberChange::configure(self.status().id, settings, self.summary().healing, first) {
+            self.change_members(change).await?;
+        }
         tracing::info!(healing = ?self.summary().healing_settings(), "an operator has changed the settings of self-healing");
         Ok(())
     }

@@ -52,6 +52,7 @@ struct Shared {
     waits_for_disk: AtomicBool,
     token_problem: ArcSwapOption<super::TokenProblem>,
     leftovers: ArcSwap<Leftovers>,
+    first_healing: SetOnce<crate::replica::HealingSettings>,
     long_work: LongWork,
     supervisor: Supervisor,
 }
@@ -83,6 +84,7 @@ impl Handle {
             waits_for_disk: AtomicBool::new(false),
             token_problem: ArcSwapOption::empty(),
             leftovers: ArcSwap::default(),
+            first_healing: SetOnce::new(),
             long_work: LongWork::new(),
             supervisor: Supervisor::current(),
         }))

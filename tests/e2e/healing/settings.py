@@ -105,6 +105,26 @@ def settings(ctx):
     wait_for(names_the_voters, "`quorate status` names the missing voters")
 
 
+@check("healing-settings-during-the-bootstrap", timeout=300)
+def early_settings(ctx):
+    """A script changes one setting as soon as it can. The others must be those of the initial members."""
+    for _ in range(3):
+        fleet = Fleet(ctx, size=1)
+        machine = fleet.create().start()
+        deadline = time.monotonic() + PATIENCE
+        while not accepts_limit(machine):
+            expect(time.monotonic() < deadline, "the member accepts no settings")
+        expect_equal([fleet.settings()[name] for name in ("enabled", "maxMembers")], [True, 7], "the settings")
+        machine.kill()
+
+
+def accepts_limit(machine):
+    try:
+        return request("PUT", f"{machine.url}/v2/healing?maxMembers=7").status == 200
+    except OSError:
+        return False
+
+
 @check("healing-turned-on", timeout=300)
 def turned_on(ctx):
     """Self-healing is off in the edition and in a static cluster. The latter gets it, and a token, as the manual says."""
