@@ -62,7 +62,9 @@ impl Front {
     }
 
     pub(crate) async fn metrics(&self) -> String {
-        admin::metrics::text(&self.0).await.expect("the names of all metrics are valid")
+        admin::metrics::text(&self.0, admin::metrics::Scope::Member)
+            .await
+            .expect("the names of all metrics are valid")
     }
 
     /// Creates a discovery token for a cluster of this size.

@@ -215,6 +215,8 @@ impl Server {
 
     /// Returns the text of `/metrics`, in the format of Prometheus.
     ///
+    /// It lacks the metrics of the process, such as `process_open_fds`, so you can append it to your own.
+    ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.
     pub async fn metrics(&self) -> String {

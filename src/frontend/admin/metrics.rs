@@ -20,7 +20,15 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The upper bound of the first bucket of round trips, in seconds, as in etcd.
 const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 
-pub(crate) async fn text(app: &App) -> Result<String, String> {
+/// Whether a page has the metrics `process_*`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Process,
+    /// For a host, which reports its process itself.
+    Member,
+}
+
+pub(crate) async fn text(app: &App, scope: Scope) -> Result<String, String> {
     let quotas = super::limits::quotas_for_metrics(app).await;
     let mut metrics = Metrics::default();
     if app.member.waits_for_disk() {
@@ -36,7 +44,9 @@ pub(crate) async fn text(app: &App) -> Result<String, String> {
     app.counters.calls.write_metrics(&mut metrics);
     health_checks(&mut metrics, &app.counters);
     peers(&mut metrics, app.member.status().id, &app.member.traffic());
-    process(&mut metrics, app);
+    if scope == Scope::Process {
+        process(&mut metrics, app);
+    }
     certificates(&mut metrics, &app.config.listeners.tls_ports);
     app.member.metrics(&mut metrics);
     super::limits::write_metrics(&mut metrics, app, &quotas);
@@ -45,7 +55,7 @@ pub(crate) async fn text(app: &App) -> Result<String, String> {
 
 /// Responds to `/metrics`.
 pub(crate) async fn handle(app: &App) -> Response {
-    let text = match text(app).await {
+    let text = match text(app, Scope::Process).await {
         Ok(text) => text,
         Err(error) => return response::message(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };

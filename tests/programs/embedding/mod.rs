@@ -2,6 +2,7 @@
 
 mod alike;
 mod alone;
+mod answers;
 mod calls;
 mod defaults;
 mod healing;
