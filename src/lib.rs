@@ -122,7 +122,8 @@ const COMMIT: &str = match option_env!("QUORATE_COMMIT") {
 #[cfg(feature = "v3")]
 pub use embed::v3;
 pub use embed::{
-    Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Snapshot, View, Watch,
+    BackupSummary, Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Snapshot, View,
+    Watch,
 };
 pub use member::Member;
 pub use server::config::Config;

@@ -5,7 +5,7 @@ use super::error::Error;
 use crate::member::Consistency;
 use crate::system::named_file::STDOUT;
 use crate::text::setting::Audience;
-use crate::transfer::backup::{BackupError, BackupFile, Source};
+use crate::transfer::backup::{BackupError, BackupFile, Contents, Source};
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -35,6 +35,18 @@ fn writer_of(path: &Path) -> Arc<Mutex<()>> {
     writer
 }
 
+/// What [`Client::backup_with_summary`] has saved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupSummary {
+    /// The backup has all writes up to this revision. 0 if the v3 API of the cluster is off.
+    pub revision: i64,
+    /// The same position as an index of the v2 API.
+    pub index: u64,
+    /// The size of the compressed file, in bytes.
+    pub bytes: u64,
+}
+
 impl Client {
     /// Saves all keys of both APIs to a file, for [`Config::restore`](crate::Config::restore()).
     ///
@@ -49,21 +61,32 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, the path has either its old content or the complete backup.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), Error> {
+        self.save_on_thread(path.into()).await.map(drop)
+    }
+
+    /// Like [`backup`](Self::backup), and returns the revision and the size of the backup.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the path has either its old content or the complete backup.
+    pub async fn backup_with_summary(&self, path: impl Into<PathBuf>) -> Result<BackupSummary, Error> {
         self.save_on_thread(path.into()).await
     }
 
-    fn save_on_thread(&self, path: PathBuf) -> BoxFuture<'_, Result<(), Error>> {
+    fn save_on_thread(&self, path: PathBuf) -> BoxFuture<'_, Result<BackupSummary, Error>> {
         Box::pin(async move {
             let (client, cancel) = (self.clone(), CancellationToken::new());
             let _cancel = cancel.clone().drop_guard();
-            let save = async move { cancel.run_until_cancelled(client.save(&path)).await.unwrap_or(Ok(())) };
+            let save = async move { cancel.run_until_cancelled(client.save(&path)).await };
             let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(save));
-            thread.await.map_err(|error| Error::of_task(&error))?
+            thread
+                .await
+                .map_err(|error| Error::of_task(&error))?
+                .expect("only dropping this future cancels it")
         })
     }
 
     /// Blocks its thread while it writes.
-    async fn save(&self, path: &Path) -> Result<(), Error> {
+    async fn save(&self, path: &Path) -> Result<BackupSummary, Error> {
         // Only a command line gives this name a special meaning.
         let path = if path.as_os_str() == STDOUT { &Path::new(".").join(path) } else { path };
         let _writer = writer_of(path).lock_owned().await;
@@ -83,7 +106,9 @@ impl Client {
                 source.download(|chunk| file.write(chunk)).await.map_err(failed)?;
             }
         }
-        file.finish().map(drop).map_err(failed)
+        let Contents { head, file_bytes, .. } = file.finish().map_err(failed)?;
+        let revision = head.v3.map_or(0, |v3| v3.revision);
+        Ok(BackupSummary { revision, index: head.store_index, bytes: file_bytes })
     }
 }
 

@@ -33,6 +33,7 @@ pub mod v3;
 mod view;
 mod watch;
 
+pub use backup::BackupSummary;
 pub use client::{Client, ClientBuilder};
 pub use election::Leadership;
 pub use error::Error;

@@ -33,6 +33,7 @@ pub(crate) struct OutputFile {
     file: File,
     /// `None` for a stream.
     pending: Option<Pending>,
+    written: u64,
 }
 
 /// The name that a temporary file gets when it is complete.
@@ -72,7 +73,12 @@ impl OutputFile {
                 (file, Some(Pending { path, if_exists, temporary }))
             }
         };
-        Ok(Self { file, pending })
+        Ok(Self { file, pending, written: 0 })
+    }
+
+    /// The number of bytes so far. A stream has no size that could be read.
+    pub(crate) fn written(&self) -> u64 {
+        self.written
     }
 
     /// Whether a reader may already have what was written, so that it cannot be read or taken back.
@@ -89,7 +95,7 @@ impl OutputFile {
 
     /// Gives the file its name. Returns when it is durable.
     pub(crate) fn finish(self) -> io::Result<()> {
-        let Self { file, pending } = self;
+        let Self { file, pending, .. } = self;
         if file.metadata()?.is_file() {
             file.sync_all()?;
         }
@@ -120,7 +126,7 @@ impl Write for OutputFile {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], None)?;
                 }
-                written => return written,
+                written => return written.inspect(|count| self.written += *count as u64),
             }
         }
     }

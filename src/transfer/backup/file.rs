@@ -104,7 +104,8 @@ impl BackupFile {
             let written = BufReader::new(file.read_back().map_err(failed)?);
             summarize(&name, BackupReader::new(&name, Box::new(written))?)?
         };
+        let file_bytes = file.written();
         file.finish().map_err(failed)?;
-        Ok(contents)
+        Ok(Contents { file_bytes, ..contents })
     }
 }

@@ -112,6 +112,8 @@ pub(crate) struct Contents {
     /// Number of `nodes` that only the v3 API sees.
     pub flat: usize,
     pub leases: usize,
+    /// The size of the compressed file, if this process has written it.
+    pub file_bytes: u64,
 }
 
 impl Contents {
