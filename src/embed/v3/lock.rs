@@ -28,7 +28,8 @@ impl Client {
     /// If the owner crashes, the next one follows after `ttl`. Drop the future to leave the queue; it
     /// gets its turn even if nobody polls it. The lock uses the keys below `NAME/`, as `etcdctl lock` and
     /// the package `concurrency` of etcd's client for Go do, so these exclude each other. Store nothing else
-    /// there: a key such as `NAME/state` counts as an owner, and blocks the lock.
+    /// there: a key such as `NAME/state` blocks the lock. A lock with a longer name, such as `NAME/7`, is
+    /// independent of this one.
     ///
     /// ```
     /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
@@ -132,13 +133,26 @@ impl Client {
 
     /// Returns the key and the value of the process that is elected under this name.
     ///
-    /// In a [view](Self::follow) of the prefix `NAME/`, that is the key with the lowest `create_revision`.
+    /// In a [view](Self::follow) of the prefix `NAME/`, that is the key with the lowest `create_revision`
+    /// among those without a further slash.
     /// The leader of a v2 election does not count: it has the key `NAME`.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect on the cluster.
     pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
-        Queue::new(self, name.as_ref()).owner().await
+        self.find_leader(name.as_ref()).await
+    }
+
+    fn find_leader<'a>(&'a self, name: &'a [u8]) -> BoxFuture<'a, Result<Option<KeyValue>, Error>> {
+        Box::pin(async move {
+            let queue = Queue::new(self, name);
+            Ok(queue.owner().await?.filter(|oldest| queue.is_candidate(oldest)))
+        })
+    }
+
+    /// Like [`Self::leader`], but also returns a key that only blocks the election.
+    pub(crate) async fn oldest_in_queue(&self, name: &str) -> Result<Option<KeyValue>, Error> {
+        Queue::new(self, name.as_bytes()).owner().await
     }
 }
 

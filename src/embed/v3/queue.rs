@@ -3,6 +3,9 @@
 //! As with etcd's client for Go, each process has the key `NAME/LEASE`, and the oldest key is the
 //! owner. The others watch only their predecessor. All requests here are safe to repeat.
 //!
+//! A key with a further slash, such as `NAME/7/LEASE`, belongs to another queue, and is skipped. No client
+//! gives a candidate of `NAME` such a key, so the candidates still exclude each other.
+//!
 //! The leader of a v2 election has the key `NAME` itself, with a TTL. A process enters the queue only
 //! while there is no such key. Its own key then makes `NAME` a directory, which keeps v2 candidates out.
 
@@ -11,7 +14,7 @@ use super::keys::Keys;
 use super::lease::RETRY;
 use super::requests::{Range, SortOrder, SortTarget};
 use super::txn::{Compare, Is};
-use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
+use super::types::{KeyValue, Lease, LeaseId, OpResult, RangeResult, TxnResult};
 use crate::embed::error::Error;
 use crate::net::backoff::Backoff;
 use crate::v3_client::NamedKey;
@@ -22,6 +25,9 @@ use tokio::time::{sleep, timeout};
 
 /// A watch ends after this time, because its member may be frozen or cut off.
 const WATCH_TIME: Duration = Duration::from_secs(5);
+
+/// A read that has found only keys of other queues is repeated for this many times as many.
+const LIMIT_FACTOR: i64 = 16;
 
 pub(in crate::embed) struct Queue {
     pub(super) client: Client,
@@ -63,8 +69,35 @@ impl Queue {
         Self { client: client.clone(), prefix: [name, b"/"].concat().into() }
     }
 
-    pub(super) async fn owner(&self) -> Result<Option<KeyValue>, Error> {
-        Ok(self.first_by_age(SortOrder::Ascend).await?.kvs.pop())
+    /// Returns the oldest key, which blocks all candidates, even if it is [no candidate](Self::is_candidate).
+    pub(in crate::embed) async fn owner(&self) -> Result<Option<KeyValue>, Error> {
+        let mut oldest = self.first_by_age(SortOrder::Ascend);
+        loop {
+            let read = oldest.clone().await?;
+            match self.first_own(&read) {
+                Some(own) if !oldest.request.keys_only => return Ok(Some(own.clone())),
+                Some(own) => {
+                    let found = self.client.get(&own.key).await?;
+                    if found.as_ref().is_some_and(|found| found.create_revision == own.create_revision) {
+                        return Ok(found);
+                    }
+                }
+                None if read.more => widen(&mut oldest),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Whether a key of this queue has a lease, or is the in-order key of a v2 lock. Any other one is data, or
+    /// the leader of the v2 election with the name of that key.
+    pub(super) fn is_candidate(&self, kv: &KeyValue) -> bool {
+        const IN_ORDER_DIGITS: usize = 20;
+        let name = &kv.key[self.prefix.len()..];
+        kv.lease.is_some() || (name.len() == IN_ORDER_DIGITS && name.iter().all(u8::is_ascii_digit))
+    }
+
+    fn first_own<'a>(&self, read: &'a RangeResult) -> Option<&'a KeyValue> {
+        read.kvs.iter().find(|kv| !kv.key[self.prefix.len()..].contains(&b'/'))
     }
 
     /// Returns the v3 client that holds the lock, if it came before `key`. An etcd has separate keys for
@@ -91,9 +124,19 @@ impl Queue {
         let queued = self.enter(lease, value, if_taken).await?;
         let mut older = self.first_by_age(SortOrder::Descend).keys_only();
         older.request.max_create_revision = queued.create_revision - 1;
+        let mut has_warned = false;
         loop {
             let seen = self.read_at(&queued, &older).await?;
-            let Some(predecessor) = found(&seen) else { return Ok(queued) };
+            let Some(predecessor) = range_of(&seen).and_then(|read| self.first_own(read)) else {
+                if range_of(&seen).is_some_and(|read| read.more) {
+                    widen(&mut older);
+                    continue;
+                }
+                return Ok(queued);
+            };
+            if !self.is_candidate(predecessor) && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(key = ?predecessor.key, "a key without a lease blocks a lock: delete it, or use another name");
+            }
             if_taken.may_wait()?;
             self.wait_for_change(&predecessor.key, seen.revision).await;
         }
@@ -112,7 +155,7 @@ impl Queue {
                 return Ok(QueueKey { key, create_revision: entered.revision });
             }
             // An earlier attempt was applied without a response.
-            if let Some(own) = found(&entered) {
+            if let Some(own) = range_of(&entered).and_then(|read| read.kvs.first()) {
                 return Ok(QueueKey { key, create_revision: own.create_revision });
             }
         }
@@ -181,11 +224,17 @@ impl Queue {
     }
 }
 
-fn found(txn: &TxnResult) -> Option<&KeyValue> {
+fn range_of(txn: &TxnResult) -> Option<&RangeResult> {
     match txn.results.first()? {
-        OpResult::Range(range) => range.kvs.first(),
+        OpResult::Range(range) => Some(range),
         _ => None,
     }
+}
+
+/// Lets a read return more keys. It leaves out their values, because other keys may have large ones.
+fn widen(range: &mut Range) {
+    range.request.limit = range.request.limit.saturating_mul(LIMIT_FACTOR);
+    range.request.keys_only = true;
 }
 
 /// Repeats a request through an outage.

@@ -19,6 +19,7 @@ async fn as_etcd(client: &Client) -> Result<(), Error> {
     wait_for("the registration", stay_registered(&v3)).await?;
     wait_for("the locks", take_turns(&v3)).await?;
     wait_for("the attempts to lock", try_locks(&v3)).await?;
+    wait_for("the nested elections", elect_below_each_other(&v3)).await?;
     wait_for("the extreme TTLs", use_extreme_ttls(client)).await
 }
 
@@ -155,6 +156,20 @@ async fn try_locks(v3: &v3::Client) -> Result<(), Error> {
     v3.try_lock("/data", LONG).await?.unwrap().release().await
 }
 
+async fn elect_below_each_other(v3: &v3::Client) -> Result<(), Error> {
+    // They fill more than the first two reads.
+    let shards = (0..20).map(|shard| v3.campaign(format!("/shards/{shard}"), "shard", LONG));
+    let _shards = futures_util::future::try_join_all(shards).await?;
+    assert_eq!(v3.leader("/shards").await?, None);
+
+    let parent = v3.campaign("/shards", "parent", LONG).await?;
+    assert_eq!(v3.leader("/shards").await?.unwrap().value, "parent");
+    // The owner is hidden behind newer keys of other elections too.
+    let _later = v3.lock("/shards/later", LONG).await?;
+    assert!(v3.try_lock("/shards", LONG).await?.is_none());
+    parent.release().await
+}
+
 async fn use_extreme_ttls(client: &Client) -> Result<(), Error> {
     assert!(client.set("/forever", "1").ttl(Duration::MAX).await?.ttl.unwrap() > LONG);
     for ttl in [Duration::ZERO, Duration::MAX] {
@@ -168,6 +183,10 @@ async fn use_extreme_ttls(client: &Client) -> Result<(), Error> {
 
 async fn take_turns_with_v2(v2: &Client) -> Result<(), Error> {
     let (v3, moment) = (v2.v3(), Duration::from_millis(300));
+    let below = v2.campaign("/above/below", "v2", LONG).await?;
+    assert_eq!(v3.leader("/above").await?, None);
+    below.resign().await?;
+
     let first = v2.campaign("/leader", "v2", LONG).await?;
     assert!(v3.try_lock("/leader", LONG).await?.is_none());
     let mut second = Box::pin(v3.campaign("/leader", "v3", LONG));

@@ -53,7 +53,7 @@ impl V3Name<'_> {
     async fn is_usable(&self) -> Result<bool, Failure> {
         let (mut backoff, mut v2_has_answered) = (RETRY, false);
         loop {
-            match self.client.leader(self.name).await {
+            match self.client.oldest_in_queue(self.name).await {
                 Ok(None) => return Ok(true),
                 // A key without a lease blocks all v3 clients.
                 Ok(Some(oldest)) if oldest.lease.is_none() => return Ok(false),
@@ -99,7 +99,7 @@ impl V3Name<'_> {
     async fn report_holder(&self) -> Result<Infallible, Failure> {
         loop {
             self.waiting.next_check().reached().await;
-            let found = (self.client.get(self.marker()).await, self.client.leader(self.name).await);
+            let found = (self.client.get(self.marker()).await, self.client.oldest_in_queue(self.name).await);
             if let (Ok(marker), Ok(oldest)) = found
                 && let Some(holder) = marker.or(oldest).filter(|holder| holder.value != self.value)
             {
