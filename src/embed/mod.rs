@@ -17,6 +17,7 @@ mod follow;
 mod health;
 mod keep_alive;
 mod keeper;
+mod leadership;
 mod lease;
 mod local;
 mod members;
@@ -35,9 +36,9 @@ mod watch;
 
 pub use backup::BackupSummary;
 pub use client::{Client, ClientBuilder};
-pub use election::Leadership;
 pub use error::Error;
 pub use keep_alive::KeepAlive;
+pub use leadership::Leadership;
 pub(crate) use lease::{Lease, Lost};
 pub(crate) use registration::Registration;
 pub use requests::{Delete, Get, List, Set};
