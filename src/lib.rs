@@ -63,7 +63,7 @@
 //! | `campaign("/l", ..)` | The leader has the key `/l`, and ends with [`resign`](Leadership::resign). | Each candidate has a key below `/l/`, and ends with [`release`](v3::Lock::release). Any other key there, such as `/l/state`, blocks the election. |
 //! | positions and fencing tokens | An index. | A revision. Never compare it with an index. |
 //!
-//! A v2 and a v3 election exclude each other [only for some names](v3::Client::lock).
+//! A v2 and a v3 election with the same name [exclude each other](v3::Client::lock).
 //!
 //! # Features
 //!

@@ -6,10 +6,10 @@ use super::keeper::{Keeper, Stop};
 use super::leadership::Leadership;
 use super::lease::{Lease, Lost};
 use super::operations::{Depth, renewable};
+use super::rival::SecondLock;
 use crate::net::backoff::Backoff;
 use crate::system::boot_time::BootTime;
 use futures_util::future::BoxFuture;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -27,10 +27,12 @@ impl Client {
     ///
     /// # Candidates that use v3
     ///
-    /// In Quorate, this election and `campaign` or `lock` of the v3 client exclude each other if the name is
-    /// a clean path, such as `/leader`. With a name such as `leader` or `/leader/`, in an etcd, or beside the
-    /// package `concurrency` of etcd's client for Go, **each API can have its own leader**. With the feature
-    /// `v3`, this process then logs a warning. The tokens of the two APIs cannot be compared.
+    /// In Quorate, this election excludes `campaign` and `lock` of the v3 client with the same name. If that is
+    /// no clean path, such as `leader` or `/leader/`, the leader also takes the v3 lock, which outlasts a crash by
+    /// 1.5 times `ttl`. That needs the feature `v3`, and the permission for the keys of that lock.
+    ///
+    /// Without these, in an etcd, or beside the package `concurrency` of etcd's client for Go, **each API can
+    /// have its own leader**. The tokens of the two APIs cannot be compared.
     ///
     /// # Errors
     /// No member can be reached, or the key cannot be written. The call continues if the cluster only
@@ -81,23 +83,28 @@ impl Client {
     ) -> BoxFuture<'_, Result<Leadership, Error>> {
         Box::pin(async move {
             let mut backoff = Backoff::SHORT;
-            let retry = move |error| match error {
+            let mut retry = move |error| match error {
                 Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(backoff.pause()),
                 error => Err(error),
             };
             let client = self.clone();
             let keeper = Keeper::start(self.local(), |elected, stop| async move {
-                let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop.requested).await?
-                else {
-                    return Ok(());
+                let (lease, second) = loop {
+                    let elect = client.elect(&key, &name, renewable(ttl), &mut retry, &stop.requested);
+                    let Some(mut lease) = elect.await? else { return Ok(()) };
+                    let second = Box::pin(SecondLock::take(&client, &mut lease, &key, &name));
+                    match stop.requested.run_until_cancelled(second).await {
+                        Some(Ok(second)) => break (lease, second),
+                        Some(Err(error)) => {
+                            _ = lease.give_up().await;
+                            stop.requested.run_until_cancelled(tokio::time::sleep(retry(error)?)).await;
+                        }
+                        None => return lease.give_up().await,
+                    }
                 };
-                if stop.requested.is_cancelled() {
-                    return lease.give_up().await;
-                }
-                let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
+                let (sender, valid_until) = watch::channel(second.valid_until(&lease));
                 _ = elected.send((lease.created_index(), valid_until));
-                let rival = Box::pin(client.warn_of_v3_rival(&key, |warning| tracing::warn!("{warning}")));
-                hold(lease, sender, rival, &stop).await
+                client.hold(&key, lease, second, sender, &stop).await
             });
             let (keeper, (token, valid_until)) = keeper.await?;
             Ok(Leadership { token, valid_until, keeper })
@@ -145,6 +152,30 @@ impl Client {
         Ok(None)
     }
 
+    /// Renews the leadership until it is lost. Deletes the key when the program drops it.
+    async fn hold(
+        &self,
+        key: &str,
+        mut lease: Lease,
+        second: SecondLock,
+        valid_until: watch::Sender<Option<BootTime>>,
+        stop: &Stop,
+    ) -> Result<(), Error> {
+        let renew = async {
+            while lease.renew_when_due().await.is_ok() {
+                valid_until.send_replace(second.valid_until(&lease));
+            }
+        };
+        tokio::select! {
+            () = stop.requested.cancelled() => {}
+            () = renew => {}
+            () = Box::pin(second.lost(self, key)) => {}
+        }
+        valid_until.send_replace(None);
+        stop.dropped.cancelled().await;
+        second.release().await.and(lease.give_up().await)
+    }
+
     /// Keeps the new key until no v3 client is ahead of it.
     async fn wait_for_flat_holder(&self, lease: &mut Lease) -> Result<(), Lost> {
         let (key, patience) = (lease.key().to_owned(), lease.ttl() / 3);
@@ -183,26 +214,4 @@ impl Client {
             }
         }
     }
-}
-
-/// Renews the leadership until it is lost. Deletes the key when the program drops it.
-async fn hold(
-    mut lease: Lease,
-    valid_until: watch::Sender<Option<BootTime>>,
-    rival: impl Future<Output = Infallible>,
-    stop: &Stop,
-) -> Result<(), Error> {
-    let renew = async {
-        while lease.renew_when_due().await.is_ok() {
-            valid_until.send_replace(Some(lease.valid_until()));
-        }
-    };
-    tokio::select! {
-        () = stop.requested.cancelled() => {}
-        () = renew => {}
-        never = rival => match never {},
-    }
-    valid_until.send_replace(None);
-    stop.dropped.cancelled().await;
-    lease.give_up().await
 }

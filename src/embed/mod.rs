@@ -31,6 +31,8 @@ mod tasks;
 mod types;
 #[cfg(feature = "v3")]
 pub mod v3;
+#[cfg(feature = "v3")]
+pub(crate) mod v3_name;
 mod view;
 mod watch;
 
@@ -42,6 +44,7 @@ pub use leadership::Leadership;
 pub(crate) use lease::{Lease, Lost};
 pub(crate) use registration::Registration;
 pub use requests::{Delete, Get, List, Set};
+pub(crate) use rival::AT_LEAST_MARKER;
 pub use types::{Event, Listing, Node};
 pub use view::{Snapshot, View};
 pub use watch::{Watch, WatchRequest};

@@ -54,7 +54,7 @@ pub use event::{Action, Event, REGISTRY, action_named};
 pub use free::on_start_of_freeing;
 pub use key::{Key, KeyRef, after_subtree, is_clean_path};
 pub use node::NODE_BYTES;
-pub use node::{Node, Parts};
+pub use node::{Node, Parts, is_reserved};
 pub use origin::Origin;
 pub use short_ttl::ShortTtl;
 pub(crate) use short_ttl::{RESTARTED_TTL_MAX, RESTARTS_MAX};

@@ -45,9 +45,8 @@ impl Client {
     /// # Candidates that use v2
     ///
     /// In Quorate, this lock excludes [`campaign`](crate::Client::campaign) of the v2 client and the commands
-    /// `quorate v2 lock` and `elect` if the name is a clean path, such as `/locks/report`. For that, it also
-    /// waits while the key `NAME` has a TTL of v2, if the user may read that key. With a name such as `report`
-    /// or `/report/`, or in an etcd, **each API can have its own owner**; the v2 owner then logs a warning.
+    /// `quorate v2 lock` and `elect` with the same name. For that, it also waits while the key `NAME` has a TTL
+    /// of v2, if the user may read that key. In an etcd, **each API can have its own owner**.
     /// The tokens of the two APIs cannot be compared.
     ///
     /// # Errors
@@ -93,7 +92,7 @@ impl Client {
     /// Waits until this process is elected. An election is a [`lock`](Self::lock) whose owner has a value,
     /// such as its address. Others read that with [`leader`](Self::leader).
     ///
-    /// It excludes a v2 election [only for some names](Self::lock).
+    /// It [excludes a v2 election](Self::lock) with the same name.
     ///
     /// # Cancel safety
     /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
@@ -185,7 +184,6 @@ impl Lock {
     }
 
     /// The key exists at least until this time, unless somebody deletes it. `None` if the lock is lost.
-    #[cfg(feature = "server")]
     pub(crate) fn valid_until(&self) -> Option<BootTime> {
         *self.leadership.valid_until.borrow()
     }

@@ -198,7 +198,25 @@ async fn take_turns_with_v2(v2: &Client) -> Result<(), Error> {
     let mut third = Box::pin(v2.campaign("/leader", "v2", LONG));
     assert!(tokio::time::timeout(moment, &mut third).await.is_err());
     second.release().await?;
-    third.await?.resign().await
+    third.await?.resign().await?;
+
+    for name in ["leader", "/leader/", "/a//b", "/a/./b", "/a/_hidden", "/_etcd/l"] {
+        let first = v2.campaign(name, "v2", LONG).await?;
+        assert!(v3.try_lock(name, LONG).await?.is_none(), "{name}");
+        first.resign().await?;
+
+        let second = v3.try_lock(name, LONG).await?.expect(name);
+        let mut third = Box::pin(v2.campaign(name, "v2", LONG));
+        assert!(tokio::time::timeout(moment, &mut third).await.is_err(), "{name}");
+        second.release().await?;
+        third.await?.resign().await?;
+    }
+
+    // An operator clears the v3 lock.
+    let leadership = v2.campaign("leader", "v2", LONG).await?;
+    v3.delete(Keys::prefix("leader/")).await?;
+    leadership.lost().await;
+    leadership.resign().await
 }
 
 async fn as_quorate(client: &Client) -> Result<(), Error> {

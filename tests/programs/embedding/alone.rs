@@ -78,11 +78,12 @@ async fn a_v2_leader_warns_of_a_v3_owner_with_its_name() {
     log_to(&log);
     let server = start(config(file.parent().unwrap())).await;
     let (v2, v3) = (server.client(), server.client().v3());
-    let _before = (v3.lock("a", LONG).await.unwrap(), v2.campaign("a", "", LONG).await.unwrap());
-    let _after = (v2.campaign("/b/", "", LONG).await.unwrap(), v3.lock("/b/", LONG).await.unwrap());
-    for warning in [" a has two owners", " /b/ has two owners"] {
-        eventually("the warning", async || fs::read_to_string(&log).unwrap().contains(warning)).await;
-    }
+    let _leadership = v2.campaign("/a", "", LONG).await.unwrap();
+    // etcd's client for Go does this.
+    let lease = v3.grant(LONG).await.unwrap().id;
+    v3.put(format!("/a/{:x}", lease.0), "").lease(lease).await.unwrap();
+    eventually("the warning", async || fs::read_to_string(&log).unwrap().contains(" /a has two owners"))
+        .await;
 }
 
 #[tokio::test]

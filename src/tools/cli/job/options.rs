@@ -1,5 +1,6 @@
 //! The flags that the lock commands share.
 
+pub(crate) use crate::embed::AT_LEAST_MARKER;
 use crate::tools::cli::flags::{Flag, Parsed};
 use std::time::Duration;
 
@@ -13,9 +14,6 @@ pub(crate) const AT_LEAST: Flag = Flag::duration(
     &["at-least"],
     "keep the lock this long after acquiring it, even if the command exits or the machine dies",
 );
-
-/// The key with which `ctl lock --at-least` keeps a lock busy. It is ahead of all other keys in the queue.
-pub(crate) const AT_LEAST_MARKER: &str = "held-at-least";
 
 pub(crate) const WAIT_BACKGROUND: Flag = Flag::duration(
     &["wait-background"],

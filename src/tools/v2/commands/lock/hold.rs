@@ -1,7 +1,7 @@
 //! Runs a command while this process owns a key.
 
 #[cfg(feature = "v3")]
-use super::v3_name::V3Name;
+use crate::embed::v3_name::V3Name;
 use crate::embed::{Client, Lease, Lost};
 use crate::system::boot_time::BootTime;
 use crate::text::printable;
@@ -75,8 +75,8 @@ impl Held {
         signals: &mut Signals,
     ) -> Result<bool, Failure> {
         let Claim { client, name, value, waiting, .. } = *claim;
-        let v3_name = V3Name { v2: client, client: client.v3(), name, value, waiting };
-        let acquired = Box::pin(v3_name.acquire(self.lease.ttl(), options::at_least(&context.command)));
+        let (name, at_least) = (V3Name { client, name, value }, options::at_least(&context.command));
+        let acquired = Box::pin(super::v3_name::acquire(&name, waiting, self.lease.ttl(), at_least));
         self.v3_name = tokio::select! {
             biased;
             acquired = acquired => acquired?,
