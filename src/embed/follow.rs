@@ -77,18 +77,25 @@ impl Source for Directory {
         self.client.current_index(&format!("{}/_index", self.path)).await
     }
 
-    /// Reports the position at intervals, without being asked.
-    async fn steps(&self, after: u64, listed: Instant, _: watch::Receiver<()>) -> Result<Steps<Node>, Error> {
+    /// Reports the position at intervals. Only an embedded member can be asked for it.
+    async fn steps(
+        &self,
+        after: u64,
+        listed: Instant,
+        asked: watch::Receiver<()>,
+    ) -> Result<Steps<Node>, Error> {
         let interval = CONFIRM_INTERVAL / 2;
         let events = match self.client.connection() {
             Connection::Member(member) => {
                 let watch = local::begin_watch(member.serving()?, &self.path, true, after)?;
-                let events = stream::try_unfold(watch, move |mut watch| async move {
-                    let next = match tokio::time::timeout(interval, local::next_event(&mut watch)).await {
-                        Ok(event) => Next::Event(event?),
-                        Err(_) => Next::NothingUpTo(watch.seen()),
+                let events = stream::try_unfold((watch, asked), move |(mut watch, mut asked)| async move {
+                    let next = tokio::select! {
+                        biased;
+                        event = local::next_event(&mut watch) => Next::Event(event?),
+                        Ok(()) = asked.changed() => Next::NothingUpTo(watch.seen()),
+                        () = tokio::time::sleep(interval) => Next::NothingUpTo(watch.seen()),
                     };
-                    Ok(Some((next, watch)))
+                    Ok(Some((next, (watch, asked))))
                 });
                 events.boxed()
             }

@@ -69,6 +69,34 @@ impl Client {
     }
 }
 
+impl View<KeyValue> {
+    /// Waits until the view has all changes up to this revision, also if they concern other keys, and returns the keys.
+    ///
+    /// Pass the revision of a write to read that write. The call waits through outages.
+    ///
+    /// ```
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let flags = v3.follow(quorate::v3::Keys::prefix("/flags/")).await?;
+    /// let written = v3.put("/flags/dark", "on").await?;
+    /// println!("{:?}", flags.wait_for(written.revision).await?.get("/flags/dark"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`changed`](Self::changed).
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
+    pub async fn wait_for(&self, revision: i64) -> Result<Snapshot<KeyValue>, Error> {
+        self.reach_revision(revision).await
+    }
+
+    fn reach_revision(&self, revision: i64) -> BoxFuture<'_, Result<Snapshot<KeyValue>, Error>> {
+        Box::pin(self.reach(revision.try_into().unwrap_or(0)))
+    }
+}
+
 impl Snapshot<KeyValue> {
     /// The revision at which the cluster had these keys.
     #[must_use]

@@ -4,13 +4,19 @@ pub(super) mod update;
 
 use super::error::Error;
 use super::types::Node;
+use crate::net::backoff::Backoff;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// The pauses between the questions for the position. The member may apply a write a moment after another one.
+const ASK_PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// A copy of some keys that a task keeps current. Created by [`Client::follow`](crate::Client::follow),
 /// and by `follow` of the v3 client.
@@ -21,6 +27,8 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Clone, Debug)]
 pub struct View<T> {
     state: watch::Receiver<State<T>>,
+    /// Makes the watch report its position.
+    ask: watch::Sender<()>,
     /// The version and the staleness that [`Self::changed`] has reported.
     seen: (u64, bool),
 }
@@ -78,12 +86,52 @@ impl<T: Clone> View<T> {
             }
             tokio::select! {
                 changed = self.state.changed() => {
-                    changed.map_err(|_| Error::Unavailable("the task of the view has ended".to_owned()))?;
+                    changed.map_err(|_| task_has_ended())?;
                 }
                 () = sleep_until(fresh_until), if !is_stale => {}
             }
         }
     }
+
+    /// Waits until the view has all changes up to an index or a revision.
+    pub(super) async fn reach(&self, position: u64) -> Result<Snapshot<T>, Error> {
+        let (mut state, mut pauses) = (self.state.clone(), ASK_PAUSES);
+        let is_done = |state: &State<T>| state.snapshot.position >= position || state.end.is_some();
+        loop {
+            // A watch reports changes of other keys only when it is asked.
+            if !is_done(&state.borrow()) {
+                self.ask.send_replace(());
+            }
+            if let Ok(done) = timeout(pauses.pause(), state.wait_for(is_done)).await {
+                let done = done.map_err(|_| task_has_ended())?;
+                return done.end.clone().map_or_else(|| Ok(done.snapshot.clone()), Err);
+            }
+        }
+    }
+}
+
+impl View<Node> {
+    /// Waits until the view has all changes up to this index, also if they concern other keys, and returns the keys.
+    ///
+    /// Pass the `modified_index` of a write to read that write. The call waits through outages. Over HTTP, an
+    /// index of other keys takes up to half a second.
+    ///
+    /// # Errors
+    /// As for [`changed`](Self::changed).
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
+    pub async fn wait_for(&self, index: u64) -> Result<Snapshot<Node>, Error> {
+        self.reach_index(index).await
+    }
+
+    fn reach_index(&self, index: u64) -> BoxFuture<'_, Result<Snapshot<Node>, Error>> {
+        Box::pin(self.reach(index))
+    }
+}
+
+fn task_has_ended() -> Error {
+    Error::Unavailable("the task of the view has ended".to_owned())
 }
 
 /// The keys of a [`View`] at one point in time. Later changes do not show in it.

@@ -104,7 +104,8 @@ pub(in crate::embed) async fn follow<S: Source>(
         fresh_until: Instant::now(),
         end: None,
     });
-    let updater = Updater { source, state: sender };
+    let ask = watch::Sender::new(());
+    let updater = Updater { source, state: sender, ask: ask.clone() };
     let listed = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
     let seen = {
         let state = state.borrow();
@@ -120,7 +121,7 @@ pub(in crate::embed) async fn follow<S: Source>(
         }
     };
     tokio::spawn(supervisor_task(member.as_ref(), "view", Box::pin(update)));
-    Ok(View { state, seen })
+    Ok(View { state, ask, seen })
 }
 
 /// When a list has ended, and how long it took.
@@ -132,6 +133,8 @@ struct Listed {
 struct Updater<S: Source> {
     source: S,
     state: watch::Sender<State<S::Item>>,
+    /// See [`Source::steps`].
+    ask: watch::Sender<()>,
 }
 
 impl<S: Source> Updater<S> {
@@ -163,7 +166,7 @@ impl<S: Source> Updater<S> {
     }
 
     async fn watch(&self, listed: Listed) -> Result<Infallible, Error> {
-        let (ask, asked) = watch::channel(());
+        let asked = self.ask.subscribe();
         let mut snapshot = self.state.borrow().snapshot.clone();
         let (position, reached) = watch::channel(snapshot.position);
         let apply = async move {
@@ -180,13 +183,12 @@ impl<S: Source> Updater<S> {
         let patience = FRESH + (listed.took * 2).min(FRESH * 20);
         tokio::select! {
             failed = apply => failed,
-            failed = self.confirm(&ask, reached, patience) => failed,
+            failed = self.confirm(reached, patience) => failed,
         }
     }
 
     async fn confirm(
         &self,
-        ask: &watch::Sender<()>,
         mut reached: watch::Receiver<u64>,
         patience: Duration,
     ) -> Result<Infallible, Error> {
@@ -211,7 +213,7 @@ impl<S: Source> Updater<S> {
                     return Err(Error::Unavailable("the watch is behind".to_owned()));
                 }
                 // An etcd ignores the question while the watch catches up.
-                ask.send_replace(());
+                self.ask.send_replace(());
                 _ = timeout(CONFIRM_INTERVAL / 2, reached.wait_for(|reached| *reached >= newest)).await;
             }
             self.confirmed(sent, took);

@@ -16,6 +16,7 @@ async fn as_etcd(client: &Client) -> Result<(), Error> {
     wait_for("the requests", leave_futures_alone(&v3)).await?;
     wait_for("the v2 view", follow_a_directory(client)).await?;
     wait_for("the v3 view", follow_transactions(&v3)).await?;
+    wait_for("the own writes", read_own_writes(client)).await?;
     wait_for("the registration", stay_registered(&v3)).await?;
     wait_for("the locks", take_turns(&v3)).await?;
     wait_for("the attempts to lock", try_locks(&v3)).await?;
@@ -104,6 +105,25 @@ async fn stay_registered(v3: &v3::Client) -> Result<(), Error> {
     successor.stop().await?;
     assert_eq!(found().await, None);
     assert!(matches!(v3.register("", "", LONG).await, Err(Error::Invalid(_))));
+    Ok(())
+}
+
+async fn read_own_writes(client: &Client) -> Result<(), Error> {
+    let v3 = client.v3();
+    let (old, new) = (client.follow("/own").await?, v3.follow(Keys::prefix("/own/")).await?);
+    for value in ["1", "2", "3"] {
+        let index = client.set("/own/v2", value).await?.modified_index;
+        assert_eq!(old.wait_for(index).await?.get("/own/v2").unwrap().value, value);
+        let revision = v3.put("/own/v3", value).await?.revision;
+        assert_eq!(new.wait_for(revision).await?.get("/own/v3").unwrap().value, value);
+    }
+
+    let index = client.set("/foreign", "").await?.modified_index;
+    assert!(old.wait_for(index).await?.index() >= index);
+    let revision = v3.put("/foreign", "").await?.revision;
+    assert!(new.wait_for(revision).await?.revision() >= revision);
+    assert!(new.wait_for(-1).await?.revision() >= revision);
+    assert!(tokio::time::timeout(Duration::from_millis(100), new.wait_for(i64::MAX)).await.is_err());
     Ok(())
 }
 

@@ -100,7 +100,8 @@ pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Outp
         tokio::join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG), end)
     })
     .await;
-    for result in [a.map(drop), b.map(drop), old.changed().await, new.changed().await] {
+    let waited = new.wait_for(i64::MAX).await.map(drop);
+    for result in [a.map(drop), b.map(drop), old.changed().await, new.changed().await, waited] {
         assert!(matches!(&result, Err(Error::Stopped(end)) if end.cause() == cause), "{result:?}");
     }
     assert!(!leadership.is_held() && !lock.is_held() && old.is_stale() && new.is_stale());
