@@ -6,8 +6,8 @@ use super::keeper::{Keeper, Stop};
 use super::leadership::Leadership;
 use super::lease::{Lease, Lost};
 use super::operations::{Depth, renewable};
+use super::retries::Retries;
 use super::rival::SecondLock;
-use crate::net::backoff::Backoff;
 use crate::system::boot_time::BootTime;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
@@ -35,8 +35,8 @@ impl Client {
     /// have its own leader**. The tokens of the two APIs cannot be compared.
     ///
     /// # Errors
-    /// No member can be reached, or the key cannot be written. The call continues if the cluster only
-    /// has no quorum. It fails with [`Error::Stopped`] when the embedded member ends.
+    /// The call waits through outages, and for space at the quota. Limit it with `tokio::time::timeout`. It fails
+    /// if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
     ///
     /// # Examples
     ///
@@ -82,11 +82,8 @@ impl Client {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<Leadership, Error>> {
         Box::pin(async move {
-            let mut backoff = Backoff::SHORT;
-            let mut retry = move |error| match error {
-                Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(backoff.pause()),
-                error => Err(error),
-            };
+            let mut retries = Retries::new("campaign");
+            let mut retry = move |error| retries.pause(error);
             let client = self.clone();
             let keeper = Keeper::start(self.local(), |elected, stop| async move {
                 let (lease, second) = loop {

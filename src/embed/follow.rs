@@ -3,6 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use super::operations::{Depth, Lookup, Read};
+use super::retries::Retries;
 use super::types::{Event, Node};
 use super::view::View;
 use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Freshness, Source, Step, Steps, follow};
@@ -26,7 +27,8 @@ impl Client {
     /// reads the directory in one response of at most 512 MiB. The v3 view has no such limit.
     ///
     /// # Errors
-    /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
+    /// The call waits for a quorum; see [`follow_allow_stale`](Self::follow_allow_stale). Limit it with
+    /// `tokio::time::timeout`. It fails if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
     ///
     /// # Cancel safety
     /// Dropping the future ends the read, and leaves no task behind.
@@ -40,7 +42,7 @@ impl Client {
     /// quorum has confirmed it.
     ///
     /// # Errors
-    /// No member could be read.
+    /// As for [`follow`](Self::follow). The call waits until a member can be read.
     ///
     /// # Cancel safety
     /// Dropping the future ends the read, and leaves no task behind.
@@ -49,7 +51,12 @@ impl Client {
     }
 
     fn start_view(&self, path: String, first_list: Freshness) -> BoxFuture<'_, Result<View<Node>, Error>> {
-        Box::pin(follow(self.local(), Directory { client: self.clone(), path }, first_list))
+        Box::pin(follow(
+            self.local(),
+            Directory { client: self.clone(), path },
+            first_list,
+            Some(Retries::new("follow")),
+        ))
     }
 }
 

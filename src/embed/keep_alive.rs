@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::Keeper;
 use super::operations::renewable;
 use super::registration::Registration;
+use super::retries::Retries;
 use crate::net::backoff::RenewalSchedule;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
@@ -23,7 +24,8 @@ impl Client {
     /// somebody has deleted it or changed its value.
     ///
     /// # Errors
-    /// The first write failed.
+    /// The call waits through outages, and for space at the quota. Limit it with `tokio::time::timeout`. It fails
+    /// if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
     ///
     /// # Examples
     ///
@@ -70,7 +72,18 @@ impl Client {
         Box::pin(async move {
             let mut registration = Registration::new(self.clone(), key, value, renewable(ttl));
             let keeper = Keeper::start(self.local(), |registered, stop| async move {
-                let next = registration.register().await?;
+                let mut retries = Retries::new("keep_alive");
+                let next = loop {
+                    let pause = match registration.register().await {
+                        Ok(next) => break next,
+                        Err(error) => retries.pause(error)?,
+                    };
+                    if stop.requested.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                        // If this fails, a key that was written after all expires.
+                        _ = registration.give_up().await;
+                        return Ok(());
+                    }
+                };
                 _ = registered.send(());
                 keep(registration, next, &stop.requested).await
             });

@@ -26,6 +26,7 @@ mod registration;
 mod release;
 mod remote;
 mod requests;
+mod retries;
 mod rival;
 mod tasks;
 mod types;
@@ -46,5 +47,7 @@ pub(crate) use registration::Registration;
 pub use requests::{Delete, Get, List, Set};
 pub(crate) use rival::AT_LEAST_MARKER;
 pub use types::{Event, Listing, Node};
+#[cfg(all(feature = "server", feature = "v3"))]
+pub(crate) use view::update::Freshness;
 pub use view::{Snapshot, View};
 pub use watch::{Watch, WatchRequest};

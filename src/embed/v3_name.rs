@@ -62,7 +62,8 @@ impl V3Name<'_> {
         let v3 = self.client.v3();
         let turn = async {
             // This lock is renewed after a third of its TTL, and so never ends before the v2 key would.
-            let lock = v3.campaign(self.name, self.value, ttl.saturating_add(ttl / 2)).await?;
+            let ttl = ttl.saturating_add(ttl / 2);
+            let lock = v3.lock_with_value(self.name.as_bytes(), self.value.as_bytes(), ttl).await?;
             loop {
                 match v3.get(self.marker()).await {
                     Ok(None) => return Ok(lock),

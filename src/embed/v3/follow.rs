@@ -10,6 +10,7 @@ use super::lease::RETRY;
 use super::requests::Range;
 use super::types::{Event, KeyValue};
 use crate::embed::error::Error;
+use crate::embed::retries::Retries;
 use crate::embed::view::update::{Change, Freshness, Source, Step, Steps, follow};
 use crate::embed::view::{Snapshot, View};
 use bytes::Bytes;
@@ -40,7 +41,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
+    /// The call waits for a quorum; see [`follow_allow_stale`](Self::follow_allow_stale). Limit it with
+    /// `tokio::time::timeout`. It fails if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
     ///
     /// # Cancel safety
     /// Dropping the future ends the read, and leaves no task behind.
@@ -56,7 +58,7 @@ impl Client {
     /// that needs a quorum.
     ///
     /// # Errors
-    /// No member could be read, or the member is new and has no keys yet.
+    /// As for [`follow`](Self::follow). The call waits until a member that has the keys can be read.
     ///
     /// # Cancel safety
     /// Dropping the future ends the read, and leaves no task behind.
@@ -65,7 +67,17 @@ impl Client {
     }
 
     fn start_view(&self, keys: Keys, first_list: Freshness) -> BoxFuture<'_, Result<View<KeyValue>, Error>> {
-        Box::pin(follow(self.local(), Followed::new(self, keys), first_list))
+        Box::pin(follow(self.local(), Followed::new(self, keys), first_list, Some(Retries::new("follow"))))
+    }
+
+    /// Fails if the first read does, so that a command can report each failure.
+    #[cfg(feature = "server")]
+    pub(crate) async fn try_follow(
+        &self,
+        keys: Keys,
+        first_list: Freshness,
+    ) -> Result<View<KeyValue>, Error> {
+        Box::pin(follow(self.local(), Followed::new(self, keys), first_list, None)).await
     }
 }
 

@@ -9,6 +9,7 @@ use crate::embed::error::Error;
 use crate::embed::keeper::Keeper;
 use crate::embed::leadership::Leadership;
 use crate::embed::operations::renewable;
+use crate::embed::retries::Retries;
 use crate::net::backoff::Backoff;
 use crate::system::boot_time::BootTime;
 use crate::v3_client;
@@ -57,7 +58,17 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
-        self.campaign(name, "", ttl).await
+        self.lock_with_value(name.as_ref(), b"", ttl).await
+    }
+
+    /// Like [`Self::campaign`], with the errors of [`Self::lock`].
+    pub(in crate::embed) async fn lock_with_value(
+        &self,
+        name: &[u8],
+        value: &[u8],
+        ttl: Duration,
+    ) -> Result<Lock, Error> {
+        self.acquire(name, value, ttl, IfTaken::Wait, None).await
     }
 
     /// Takes the [`lock`](Self::lock) if it is free. Returns `None` if another process has it or waits for it.
@@ -82,7 +93,7 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
-        match timeout(TRY_TIME, self.acquire(name.as_ref(), b"", ttl, IfTaken::Fail)).await {
+        match timeout(TRY_TIME, self.acquire(name.as_ref(), b"", ttl, IfTaken::Fail, None)).await {
             Ok(Err(Error::AlreadyExists(_))) => Ok(None),
             Ok(acquired) => acquired.map(Some),
             Err(_) => Err(Error::NoQuorum("request timed out".to_owned())),
@@ -94,6 +105,10 @@ impl Client {
     ///
     /// It [excludes a v2 election](Self::lock) with the same name.
     ///
+    /// # Errors
+    /// The call waits through outages, and for space at the quota. Limit it with `tokio::time::timeout`. It fails
+    /// if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
+    ///
     /// # Cancel safety
     /// If the future is dropped, a task leaves the queue, or releases the lock if it was just acquired.
     pub async fn campaign(
@@ -102,22 +117,24 @@ impl Client {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Lock, Error> {
-        self.acquire(name.as_ref(), value.as_ref(), ttl, IfTaken::Wait).await
+        self.acquire(name.as_ref(), value.as_ref(), ttl, IfTaken::Wait, Some("campaign")).await
     }
 
+    /// If the name of a `lasting_call` is given, failed attempts are repeated.
     fn acquire<'a>(
         &'a self,
         name: &'a [u8],
         value: &'a [u8],
         ttl: Duration,
         if_taken: IfTaken,
+        lasting_call: Option<&'static str>,
     ) -> BoxFuture<'a, Result<Lock, Error>> {
         Box::pin(async move {
             let (queue, value) = (Queue::new(self, name), Bytes::copy_from_slice(value));
             let keeper = Keeper::start(self.local(), |elected, stop| async move {
                 let mut candidate =
                     Candidate { queue, value, ttl: renewable(ttl), if_taken, lease: None, is_elected: false };
-                let run = Box::pin(candidate.run(elected));
+                let run = Box::pin(candidate.run(elected, lasting_call.map(Retries::new)));
                 let outcome = stop.requested.run_until_cancelled(run).await.unwrap_or(Ok(()));
                 if candidate.is_elected {
                     stop.dropped.cancelled().await;
@@ -226,7 +243,26 @@ struct Candidate {
 
 impl Candidate {
     /// Acquires the lock, and returns when it is lost.
-    async fn run(&mut self, elected: oneshot::Sender<Elected>) -> Result<(), Error> {
+    async fn run(
+        &mut self,
+        elected: oneshot::Sender<Elected>,
+        mut retries: Option<Retries>,
+    ) -> Result<(), Error> {
+        let mut elected = Some(elected);
+        loop {
+            let pause = match (self.attempt(&mut elected).await, &mut retries) {
+                (Err(error), Some(retries)) => retries.pause(error)?,
+                (ended, _) => return ended,
+            };
+            // After an outage, a task revokes the lease.
+            _ = self.queue.client.give_up(self.lease).await;
+            self.lease = None;
+            sleep(pause).await;
+        }
+    }
+
+    /// Takes `elected` when it has the lock. It fails only before that.
+    async fn attempt(&mut self, elected: &mut Option<oneshot::Sender<Elected>>) -> Result<(), Error> {
         loop {
             let (lease, sent) = self.grant().await?;
             let (sender, mut valid_until) = watch::channel(Some(sent + lease.ttl));
@@ -246,8 +282,10 @@ impl Candidate {
                 Err(Error::NotFound(_)) => continue, // at the end of the queue
                 turn => turn?,
             };
-            self.is_elected = true;
-            _ = elected.send((queued.clone(), valid_until.clone()));
+            if let Some(elected) = elected.take() {
+                self.is_elected = true;
+                _ = elected.send((queued.clone(), valid_until.clone()));
+            }
             let overdue = async {
                 loop {
                     let due = deadline(&valid_until.borrow_and_update());

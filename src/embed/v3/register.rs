@@ -6,12 +6,13 @@ use crate::embed::error::Error;
 use crate::embed::keep_alive::{KeepAlive, REPLACED};
 use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
+use crate::embed::retries::Retries;
 use crate::net::backoff::RenewalSchedule;
 use crate::v3_client::Registration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 impl Client {
     /// Writes a key and keeps it alive until the returned [`KeepAlive`] is dropped. If the program
@@ -21,7 +22,8 @@ impl Client {
     /// outage, or if somebody has deleted it or changed its value.
     ///
     /// # Errors
-    /// The first write failed, for example with [`Error::NoSpace`] at the quota.
+    /// The call waits through outages, and for space at the quota. Limit it with `tokio::time::timeout`. It fails
+    /// if waiting cannot help, as with [`Error::PermissionDenied`] or [`Error::Stopped`].
     ///
     /// # Cancel safety
     /// If the future is dropped, a task deletes the key if it was written.
@@ -46,8 +48,13 @@ impl Client {
             let mut registration = Registration::new(key.clone(), value, ttl);
             let keeper = Keeper::start(self.local(), |registered, stop| async move {
                 let keep = async {
-                    let mut schedule = RenewalSchedule::new(ttl);
-                    let mut next = schedule.after_success(registration.keep(&client).await?);
+                    let (mut schedule, mut retries) = (RenewalSchedule::new(ttl), Retries::new("register"));
+                    let mut next = loop {
+                        match registration.keep(&client).await {
+                            Ok(due) => break schedule.after_success(due),
+                            Err(error) => sleep(retries.pause(error)?).await,
+                        }
+                    };
                     _ = registered.send(());
                     loop {
                         sleep_until(next).await;

@@ -9,6 +9,7 @@
 use super::{Snapshot, State, View};
 use crate::embed::error::Error;
 use crate::embed::local::{Local, supervisor_task, until_stopped};
+use crate::embed::retries::Retries;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
@@ -92,11 +93,12 @@ impl<T: Clone> Snapshot<T> {
     }
 }
 
-/// Reads the keys, and starts the task.
+/// Reads the keys, and starts the task. Without `retries`, it fails if the first read does.
 pub(in crate::embed) async fn follow<S: Source>(
     member: Option<Local>,
     source: S,
     first_list: Freshness,
+    mut retries: Option<Retries>,
 ) -> Result<View<S::Item>, Error> {
     let (sender, state) = watch::channel(State {
         snapshot: Snapshot::empty(),
@@ -106,7 +108,15 @@ pub(in crate::embed) async fn follow<S: Source>(
     });
     let ask = watch::Sender::new(());
     let updater = Updater { source, state: sender, ask: ask.clone() };
-    let listed = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
+    let listed = async {
+        loop {
+            match (updater.list(first_list).await, &mut retries) {
+                (Err(error), Some(retries)) => sleep(retries.pause(error)?).await,
+                (listed, _) => return listed,
+            }
+        }
+    };
+    let listed = until_stopped(member.clone(), Box::pin(listed)).await?;
     let seen = {
         let state = state.borrow();
         (state.version, state.is_stale())

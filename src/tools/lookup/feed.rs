@@ -4,7 +4,7 @@
 
 use super::convention::Prefix;
 use crate::embed::v3::{Client, KeyValue, Keys};
-use crate::embed::{Error, Snapshot, View};
+use crate::embed::{Error, Freshness, Snapshot, View};
 use crate::net::backoff::Backoff;
 use crate::text::printable;
 use crate::tools::cli::failure::print_stderr;
@@ -39,7 +39,7 @@ pub(crate) fn client(settings: v2_client::Client) -> Client {
 
 /// Creates a view, also during an outage. It is stale only if no quorum has confirmed it in time.
 pub(crate) async fn open(client: &Client, keys: Keys) -> Result<View<KeyValue>, Error> {
-    let mut view = client.follow_allow_stale(keys).await?;
+    let mut view = client.try_follow(keys, Freshness::Stale).await?;
     // The member may be far behind. Its keys are only better than none.
     let confirmed = async {
         while view.is_stale() {
@@ -113,7 +113,7 @@ pub(crate) async fn run(
                 _ => format!("cannot read {prefix}: {error}; using the last known keys"),
             });
             sleep(backoff.pause()).await;
-            match Box::pin(client.follow(keys.clone())).await {
+            match Box::pin(client.try_follow(keys.clone(), Freshness::Confirmed)).await {
                 Ok(view) => break view,
                 Err(next) => error = next,
             }

@@ -273,7 +273,7 @@ def restart_at_the_quota(ctx, program):
         if replicas.status(0, "PUT", f"/settings/large{number}", b"v" * 1_000_000) == 503:
             break
     replicas.update(keeps_disks=True)
-    eventually(lambda: "no space" in last(replicas.running[0], "retrying"), 30, "the replica waits for space")
+    eventually(lambda: "keeps trying: no space" in replicas.running[0].output(), 30, "the replica waits for space")
     for large in range(number):
         expect_equal(replicas.status(0, "DELETE", f"/settings/large{large}"), 200, "the status of a delete")
     await_work(replicas)

@@ -6,6 +6,7 @@ mod answers;
 mod calls;
 mod defaults;
 mod healing;
+mod lasting;
 mod lifecycle;
 mod outages;
 mod recovery;
