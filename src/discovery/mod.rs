@@ -58,7 +58,6 @@ pub use registry::{FoundMember, parse_members};
 pub(crate) use running::{
     RunningCluster, Unregistered, await_token, holder_of_token, read_token, register_cluster,
 };
-#[cfg(feature = "server")]
 pub(crate) use service::parse_url;
 pub use settings::{DiscoveryService, V3Settings};
 pub(crate) use waiting_room::{ROOM_HEADER, ROOM_SUFFIX};

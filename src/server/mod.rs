@@ -7,6 +7,7 @@ mod fleet;
 mod hosted;
 mod launch;
 mod memory;
+pub(crate) mod orders;
 mod peer_routes;
 mod port_settings;
 mod preflight;
@@ -33,8 +34,6 @@ pub(crate) use fleet::newcomer::NO_MEMBER_YET;
 pub use preflight::dry_run;
 #[cfg(feature = "server")]
 pub(crate) use preflight::use_listed_urls;
-#[cfg(feature = "server")]
-pub(crate) use process::orders;
 #[cfg(feature = "server")]
 pub use process::serve;
 pub use recover::{RecoverError, RecoveryPlan};

@@ -29,7 +29,6 @@ impl UnlockedNote {
 
     /// Saves the value as JSON. All users may read the file, because root may write it for a member that runs
     /// as another user. The directory still keeps strangers out.
-    #[cfg(feature = "server")]
     pub(crate) fn write(&self, value: &impl serde::Serialize) -> Result<(), StorageError> {
         use std::os::unix::fs::PermissionsExt as _;
         files::write_atomically(&self.0, &serde_json::to_vec(value).expect("all keys are texts"))?;

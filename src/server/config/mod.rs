@@ -15,6 +15,7 @@ mod builder;
 #[cfg(feature = "server")]
 mod cli;
 mod healing;
+mod own_address;
 pub(super) mod peer_address;
 mod port;
 mod secret;

@@ -1,12 +1,12 @@
 //! Runs the server as a process: signals, and messages to systemd.
 
-pub(crate) mod orders;
 mod systemd;
 
 use super::config::{Config, HttpUrl};
 use super::fleet::address_watch::AddressWatch;
 use super::fleet::shared_machine::SharedMachine;
 use super::launch::Purpose;
+use super::orders::{Answer, Mailbox, Order};
 use super::recover::RecoveryPlan;
 use super::running::Server;
 use super::start::follow::needs_operator;
@@ -17,7 +17,6 @@ use crate::fleet::Readiness;
 use crate::logging;
 use crate::member::StopCause;
 use crate::storage::StorageError;
-use orders::{Answer, Mailbox, Order};
 use std::ops::ControlFlow::{Break, Continue};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -72,7 +72,6 @@ impl StoredRecord {
 }
 
 /// The peer URLs with which the member has last reached its cluster, if it has recorded them.
-#[cfg(feature = "server")]
 pub(in crate::server) fn last_peer_urls(data_dir: &Path) -> Option<Vec<String>> {
     StoredRecord::peek(data_dir).ok()?.record.past().peer_urls
 }

@@ -1,9 +1,9 @@
 //! Collects the settings of the command line and the environment, and computes the defaults that
 //! depend on other settings.
 
-use super::own_address;
 use crate::discovery;
 use crate::member::driver::short_history::Retention;
+use crate::server::config::own_address;
 use crate::server::config::peer_address::AddressSource;
 use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
 use crate::text::user_input;

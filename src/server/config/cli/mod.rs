@@ -5,7 +5,6 @@ mod file;
 mod flags;
 mod help;
 mod manual;
-mod own_address;
 mod report;
 mod secret;
 mod setting;
