@@ -62,7 +62,6 @@ pub(super) enum Purpose {
     /// Its cluster is full, so the daemon first forwards its clients until it has a place.
     Forward,
     /// Its disk has failed with this error, so the daemon forwards its clients before it tries again.
-    #[cfg_attr(not(feature = "server"), expect(dead_code))]
     AwaitDisk(String),
     /// It continues without the other members. This order is never stored, so it cannot act twice.
     Recover(Survivors),

@@ -16,6 +16,7 @@ mod process;
 mod recover;
 #[cfg(feature = "server")]
 pub(crate) mod relay;
+mod restarts;
 mod running;
 mod start;
 mod tasks;

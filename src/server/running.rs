@@ -327,8 +327,16 @@ impl Server {
         self.stop().await
     }
 
+    /// Waits until the cluster has dropped this member and is full. Only a daemon acts on that.
+    #[cfg_attr(not(feature = "server"), expect(clippy::unused_self))]
+    pub(super) fn crowded_out(&self) -> impl Future<Output = ()> {
+        #[cfg(feature = "server")]
+        return self.crowded_out.cancelled();
+        #[cfg(not(feature = "server"))]
+        std::future::pending()
+    }
+
     /// Whether a mount has covered the data directory.
-    #[cfg(feature = "server")]
     pub(super) fn is_covered(&self) -> bool {
         let checked = self.data_dir.as_ref().map(|dir| dir.anchor().check());
         matches!(checked, Some(Err(crate::storage::StorageError::Covered { .. })))

@@ -3,20 +3,15 @@
 mod systemd;
 
 use super::config::{Config, HttpUrl};
-use super::fleet::address_watch::AddressWatch;
 use super::fleet::shared_machine::SharedMachine;
-use super::launch::Purpose;
-use super::orders::{Answer, Mailbox, Order};
-use super::recover::RecoveryPlan;
+use super::restarts::Restarts;
 use super::running::Server;
-use super::start::follow::needs_operator;
-use super::start::listen::KeptPorts;
 use super::start::way::Way;
 use super::{ServerError, StartError};
 use crate::fleet::Readiness;
 use crate::logging;
 use crate::member::StopCause;
-use crate::storage::StorageError;
+use std::convert::Infallible;
 use std::ops::ControlFlow::{Break, Continue};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -135,7 +130,7 @@ fn fail(error: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
+async fn run(settings: Config, warnings: Vec<String>) -> ExitCode {
     let ((mut terminate, mut interrupt), for_deadline) = match (stop_signals(), stop_signals()) {
         (Ok(first), Ok(second)) => (first, second),
         (Err(error), _) | (_, Err(error)) => return fail(&format!("cannot listen for signals: {error}")),
@@ -155,166 +150,55 @@ async fn run(mut settings: Config, warnings: Vec<String>) -> ExitCode {
         Ok(hangup) => hangup,
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
-    let mut machine = SharedMachine::new(&settings, true);
-    let (mut warnings, mut purpose, mut kept) = (warnings, Purpose::Run, KeptPorts::default());
-    let (mut address, mut order) = (AddressWatch::new(&settings, &machine), None::<Order>);
-    let mut has_other_directory = false;
+    let is_etcd3 = settings.is_etcd3;
+    let mut restarts = Restarts::new(settings, warnings, true);
     loop {
-        if std::mem::take(&mut has_other_directory) {
-            // What the machine has learned belongs to the data that it has left.
-            machine = SharedMachine::new(&settings, true);
-            (address, order) = (AddressWatch::new(&settings, &machine), None);
-        }
-        let mailbox = Mailbox::new(&settings.data_dir());
-        let phase = watch::Sender::default();
+        let (machine, phase, mut tasks) =
+            (restarts.machine().clone(), watch::Sender::default(), JoinSet::new());
         let reporter = tokio::spawn(report_start(systemd, phase.subscribe(), machine.clone()));
-        let mut tasks = JoinSet::new();
-        let small_revisions = settings.small_revisions || order.is_some_and(|order| order.small_revisions);
-        let config = Config { small_revisions, ..settings.clone() };
-        let launch = launch_when_admitted(
-            &machine,
-            &config,
-            std::mem::take(&mut warnings),
-            purpose,
-            phase,
-            &mut tasks,
-            &mut kept,
-        );
-        let launched = tokio::select! {
-            launched = launch => Break(launched),
-            moved = address.await_change(&settings, None), if order.is_none() => Continue(moved),
+        let started = tokio::select! {
+            started = Box::pin(restarts.start(phase, &mut tasks)) => started,
             _ = terminate.recv() => return ExitCode::SUCCESS,
             _ = interrupt.recv() => return ExitCode::SUCCESS,
         };
-        let launched = match launched {
-            Break(Ok(server)) => Break(server),
-            Break(Err(StartError::Storage(
-                lost @ (StorageError::Gone { .. } | StorageError::Covered { .. }),
-            ))) => {
-                tracing::warn!("starting again: {lost}");
-                has_other_directory = true;
-                tasks.shutdown().await;
-                Continue(settings.clone())
-            }
-            Break(Err(error)) => return fail_to_start(&error, &config, &mailbox, order).await,
-            Continue(moved) => {
-                tasks.shutdown().await;
-                Continue(moved)
-            }
+        let started = match started {
+            Ok(started) => started,
+            Err(error) => return fail_to_start(&error, &restarts),
         };
         systemd = match reporter.await {
             Ok(systemd) => systemd,
             Err(error) => return fail(&format!("cannot report the start to systemd: {error}")),
         };
-        let mut server = match launched {
-            Break(server) => server,
-            Continue(moved) => {
-                (settings, purpose) = (moved, Purpose::Run);
-                continue;
-            }
-        };
+        let Some(server) = started else { continue };
 
-        let member = server.handle();
-        let next = tokio::select! {
-            ended = follow(&server, &machine, &mut systemd, hangup.as_mut(), config.is_etcd3) => match ended {
-                Err(end) if end.cause() == StopCause::Superseded && !needs_operator(&config) => {
-                    Continue((Purpose::Run, None))
-                }
-                Err(end) if end.cause() == StopCause::Disk && server.is_covered() => {
-                    tracing::warn!("starting again: {end}");
-                    has_other_directory = true;
-                    Continue((Purpose::Run, None))
-                }
-                Err(end) if end.cause() == StopCause::Disk && config.can_join_by_itself() && config.standby => {
-                    machine.remember_members(&member);
-                    Continue((Purpose::AwaitDisk(end.to_string()), None))
-                }
-                ended => Break(ended.map(|()| "request")),
+        let ended = tokio::select! {
+            reason = Box::pin(restarts.await_reason(&server)) => match reason {
+                Ok(reason) => Continue(reason),
+                Err(end) => Break(end.into_failure().map(|()| "request")),
             },
+            never = follow(&server, &machine, &mut systemd, hangup.as_mut(), is_etcd3) => match never {},
             _ = terminate.recv() => Break(Ok("SIGTERM")),
             _ = interrupt.recv() => Break(Ok("SIGINT")),
-            moved = address.await_change(&config, Some(&member)) => {
-                settings = Config { small_revisions: settings.small_revisions, ..moved };
-                Continue((Purpose::Run, None))
-            }
-            // The clients of this machine are better off with the members than with its old data.
-            () = server.crowded_out.cancelled() => Continue((Purpose::Forward, None)),
-            (order, plan) = await_recovery(&mailbox, &server, order) => Continue((plan.purpose(), Some(order))),
         };
-        drop(member);
-        (purpose, order) = match next {
-            Continue(next) => next,
+        let reason = match ended {
+            Continue(reason) => reason,
             Break(ended) => {
-                drop(kept);
+                drop(restarts);
                 return stop(server, systemd, ended).await;
             }
         };
-        let is_for_disk = has_other_directory || matches!(purpose, Purpose::AwaitDisk(_));
-        match server.stop_at_once().await {
-            Err(error) if error.cause() == StopCause::Disk && is_for_disk => {}
-            Err(error) if error.cause() != StopCause::Superseded => return fail(&error.to_string()),
-            _ => {}
+        if let Err(error) = restarts.stop(server, reason).await {
+            return fail(&error.to_string());
         }
     }
 }
 
-/// Reports the error to the log, and to the command that has given an `order`.
-async fn fail_to_start(
-    error: &StartError,
-    config: &Config,
-    mailbox: &Mailbox,
-    order: Option<Order>,
-) -> ExitCode {
-    let message = error.for_operator();
-    if let Some(order) = order {
-        mailbox.reply(order, Answer::Failed(message.clone())).await;
-    }
-    logging::print_failure(&message);
-    if needs_operator(config) || matches!(error, StartError::Copied { .. } | StartError::OtherCluster(_)) {
+fn fail_to_start(error: &StartError, restarts: &Restarts) -> ExitCode {
+    logging::print_failure(&error.for_operator());
+    if restarts.needs_operator() || matches!(error, StartError::Copied { .. } | StartError::OtherCluster(_)) {
         return DO_NOT_RESTART.into();
     }
     ExitCode::FAILURE
-}
-
-/// Reports the end of the `last` recovery, and waits until an operator orders one.
-async fn await_recovery(mailbox: &Mailbox, server: &Server, last: Option<Order>) -> (Order, RecoveryPlan) {
-    if let Some(order) = last {
-        let answer = server
-            .announced()
-            .await
-            .map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Done);
-        mailbox.reply(order, answer).await;
-    }
-    mailbox.await_confirmation(server).await
-}
-
-/// Starts the member. While its cluster is full, forwards its clients instead.
-async fn launch_when_admitted(
-    machine: &SharedMachine,
-    config: &Config,
-    mut warnings: Vec<String>,
-    mut purpose: Purpose,
-    phase: watch::Sender<String>,
-    tasks: &mut JoinSet<()>,
-    kept: &mut KeptPorts,
-) -> Result<Server, StartError> {
-    loop {
-        let launch = Server::launch(
-            config.clone(),
-            std::mem::take(&mut warnings),
-            machine,
-            purpose.clone(),
-            phase.clone(),
-            tasks,
-            kept,
-        );
-        match Box::pin(launch).await {
-            Err(StartError::Full { .. }) if config.standby => purpose = Purpose::Forward,
-            launched => return launched,
-        }
-        // The tasks of the last attempt would still accept connections.
-        tasks.shutdown().await;
-    }
 }
 
 /// Stops a member that has `ended` with a signal or an error.
@@ -368,14 +252,13 @@ async fn report_start(
 }
 
 /// Tells systemd about the state of the member, and reads the certificates again after each SIGHUP.
-/// Returns when the member has ended.
 async fn follow(
     server: &Server,
     machine: &SharedMachine,
     systemd: &mut Systemd,
     mut hangup: Option<&mut Signal>,
     is_etcd3: bool,
-) -> Result<(), ServerError> {
+) -> Infallible {
     let handle = server.handle();
     let mut status_due = interval(systemd.interval(STATUS_INTERVAL));
     let mut is_ready = false;
@@ -387,8 +270,7 @@ async fn follow(
             }
         };
         tokio::select! {
-            ready = server.announced(), if !is_ready => {
-                if let Err(end) = ready { return end.into_failure(); }
+            Ok(()) = server.announced(), if !is_ready => {
                 is_ready = true;
                 // Scripts wait for the words of both lines, which are those of etcd.
                 let urls = join(server.client_urls());
@@ -397,7 +279,6 @@ async fn follow(
                     tracing::info!(urls, "serving client traffic");
                 }
             }
-            ended = server.ended() => return ended,
             _ = status_due.tick() => {}
             Some(()) = hung_up => systemd.reload(|| server.reload_certificates()),
         }

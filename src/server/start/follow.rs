@@ -62,7 +62,6 @@ fn can_follow(config: &Config, superseded: &Superseded) -> bool {
 }
 
 /// Whether the member has given way, and no start can succeed until an operator acts.
-#[cfg(feature = "server")]
 pub(crate) fn needs_operator(config: &Config) -> bool {
     let note = UnlockedNote::new(&config.data_dir(), SUPERSEDED).read();
     note.ok().flatten().is_some_and(|superseded| !can_follow(config, &superseded))
