@@ -33,6 +33,7 @@
 //!
 //! | to | see |
 //! | --- | --- |
+//! | run a member in each replica of a service | [`Server::spawn`], [`ServerHandle`] |
 //! | start one member, or three in one process | [`Server`] |
 //! | read, write, compare and swap | [`v3::Client::get`], [`v3::Client::put`], [`v3::Client::txn`] |
 //! | register a service and find others | [`v3::Client::register`], [`v3::Client::follow`] |
@@ -41,7 +42,7 @@
 //! | use ranges, leases and watches | [`v3`] |
 //! | use the v2 API | [`Client::get`], [`Client::set`], [`Set::if_index`](request::Set::if_index) |
 //! | take a fair lock | [`v3::Client::lock`], [`v3::Client::try_lock`] |
-//! | check health, serve metrics | [`Server::health`], [`Server::metrics`] |
+//! | check health, serve metrics | [`ServerHandle::health`], [`ServerHandle::metrics`] |
 //! | back up and restore | [`Client::backup`], [`Config::restore()`] |
 //! | add and remove members | [`Client::add_member`] |
 //! | connect with TLS or a password | [`Client::builder`] |
@@ -127,7 +128,10 @@ pub use embed::{
 };
 pub use member::Member;
 pub use server::config::Config;
-pub use server::{LeaveError, RecoverError, RecoveryPlan, Server, ServerError, StartError, StopCause};
+pub use server::{
+    LeaveError, RecoverError, RecoveryPlan, Server, ServerError, ServerHandle, StartError, StartKind,
+    StopCause,
+};
 pub use store::Action;
 
 #[cfg(doc)]

@@ -443,8 +443,9 @@ const UNSUPERVISED: &[&str] = &[
 ];
 
 fn has_unsupervised_work(code: &str) -> bool {
-    let code: String =
-        code.replace("fn spawn(", "").replace("BackgroundThread::spawn(", "").split_whitespace().collect();
+    let supervised = ["fn spawn(", "BackgroundThread::spawn(", "Server::spawn("];
+    let code = supervised.iter().fold(code.to_owned(), |code, call| code.replace(call, ""));
+    let code: String = code.split_whitespace().collect();
     let mut arguments = ["spawn(", "spawn_on("].into_iter().flat_map(|call| code.split(call).skip(1));
     arguments.any(|argument| !argument.starts_with("supervisor"))
 }

@@ -94,7 +94,8 @@ impl Client {
         match self.connection() {
             Connection::Member(member) => {
                 let refused = |error: io::Error| Error::Unavailable(error.to_string());
-                let view = member.serving()?.read(Consistency::Linearizable).await.map_err(io::Error::other);
+                let member = member.serving()?;
+                let view = member.handle.read(Consistency::Linearizable).await.map_err(io::Error::other);
                 let mut chunks = pin!(view.and_then(|view| member.front.backup(&view)).map_err(refused)?);
                 while let Some(chunk) = chunks.try_next().await.map_err(refused)? {
                     file.write(&chunk).map_err(failed)?;

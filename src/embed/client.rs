@@ -4,7 +4,7 @@ use super::error::Error;
 use super::local::Local;
 #[cfg(feature = "v3")]
 use super::v3;
-use crate::server::Server;
+use crate::server::{Server, ServerHandle};
 use crate::tls::{ClientFiles, log_warning};
 use crate::v2_client;
 use std::fmt;
@@ -79,6 +79,15 @@ impl Client {
         Self::remote(client, None)
     }
 
+    fn embedded(member: Local) -> Self {
+        Self {
+            member_sync: None,
+            #[cfg(feature = "v3")]
+            v3: v3::Client::embedded(member.clone()),
+            connection: Connection::Member(member),
+        }
+    }
+
     /// With `given`, the client looks for new members, and always keeps these endpoints.
     fn remote(client: v2_client::Client, given: Option<Vec<String>>) -> Self {
         Self {
@@ -99,10 +108,10 @@ impl Client {
     /// Whether this is the client of an embedded member that has stopped for good.
     ///
     /// All its requests then fail with [`Error::Unavailable`], so a retry loop must end. After a restart or a
-    /// [recovery](Server::recover), get a new client from [`Server::client`].
+    /// [recovery](Server::recover), get a new client from [`Server::client`]. That of a [`ServerHandle`] continues.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        matches!(&self.connection, Connection::Member(member) if member.handle.end().is_some())
+        matches!(&self.connection, Connection::Member(member) if member.end().is_some())
     }
 
     /// The embedded member, if this is its client.
@@ -130,18 +139,18 @@ impl Server {
     /// Returns a client that sends its requests directly to this member. It needs no credentials.
     #[must_use]
     pub fn client(&self) -> Client {
-        let local = Local {
-            handle: self.handle(),
-            front: self.front.clone(),
-            releases: self.releases.clone(),
-            span: self.span.clone(),
-        };
-        Client {
-            member_sync: None,
-            #[cfg(feature = "v3")]
-            v3: v3::Client::embedded(local.clone(), self.v3.clone()),
-            connection: Connection::Member(local),
-        }
+        Client::embedded(Local::Fixed(Arc::new(self.access()), self.releases.clone()))
+    }
+}
+
+impl ServerHandle {
+    /// Returns a client that sends its requests directly to the member, also after a [restart](Self#restarts).
+    ///
+    /// While the member starts, single requests fail with [`Error::Unavailable`]. Registrations, campaigns, locks and
+    /// views wait for it.
+    #[must_use]
+    pub fn client(&self) -> Client {
+        Client::embedded(Local::Restarting(Arc::clone(&self.slot)))
     }
 }
 

@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::{Keeper, Stop};
 use super::leadership::Leadership;
 use super::lease::{Lease, Lost};
+use super::local::next_restart;
 use super::operations::{Depth, renewable};
 use super::retries::Retries;
 use super::rival::SecondLock;
@@ -86,12 +87,15 @@ impl Client {
             let mut retry = move |error| retries.pause(error);
             let client = self.clone();
             let keeper = Keeper::start(self.local(), |elected, stop| async move {
-                let (lease, second) = loop {
+                let (lease, second, restart) = loop {
+                    let restart = next_restart(client.local().as_ref());
                     let elect = client.elect(&key, &name, renewable(ttl), &mut retry, &stop.requested);
                     let Some(mut lease) = elect.await? else { return Ok(()) };
                     let second = Box::pin(SecondLock::take(&client, &mut lease, &key, &name));
                     match stop.requested.run_until_cancelled(second).await {
-                        Some(Ok(second)) => break (lease, second),
+                        Some(Ok(second)) if !restart.is_cancelled() => break (lease, second, restart),
+                        // The key may be from before the restart, and the new member may lack it.
+                        Some(Ok(_)) => _ = lease.give_up().await,
                         Some(Err(error)) => {
                             _ = lease.give_up().await;
                             stop.requested.run_until_cancelled(tokio::time::sleep(retry(error)?)).await;
@@ -100,11 +104,11 @@ impl Client {
                     }
                 };
                 let (sender, valid_until) = watch::channel(second.valid_until(&lease));
-                _ = elected.send((lease.created_index(), valid_until));
-                client.hold(&key, lease, second, sender, &stop).await
+                _ = elected.send((lease.created_index(), valid_until, restart.clone()));
+                client.hold(&key, lease, second, sender, &restart, &stop).await
             });
-            let (keeper, (token, valid_until)) = keeper.await?;
-            Ok(Leadership { token, valid_until, keeper })
+            let (keeper, (token, valid_until, restart)) = keeper.await?;
+            Ok(Leadership { token, valid_until, restart, keeper })
         })
     }
 
@@ -156,6 +160,7 @@ impl Client {
         mut lease: Lease,
         second: SecondLock,
         valid_until: watch::Sender<Option<BootTime>>,
+        restart: &CancellationToken,
         stop: &Stop,
     ) -> Result<(), Error> {
         let renew = async {
@@ -165,6 +170,7 @@ impl Client {
         };
         tokio::select! {
             () = stop.requested.cancelled() => {}
+            () = restart.cancelled() => {}
             () = renew => {}
             () = Box::pin(second.lost(self, key)) => {}
         }

@@ -70,7 +70,7 @@ impl Client {
 
     async fn delete_dir(&self, dir: &str) -> Result<bool, Error> {
         let Node { key, value, dir: was_dir, ttl, .. } = match self.connection() {
-            Connection::Member(member) => local::delete_dir(member.serving()?, dir).await?,
+            Connection::Member(member) => local::delete_dir(&member.serving()?.handle, dir).await?,
             Connection::Http(client) => remote::delete_dir(client, dir).await?,
         };
         if !was_dir {

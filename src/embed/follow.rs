@@ -94,7 +94,7 @@ impl Source for Directory {
         let interval = CONFIRM_INTERVAL / 2;
         let events = match self.client.connection() {
             Connection::Member(member) => {
-                let watch = local::begin_watch(member.serving()?, &self.path, true, after)?;
+                let watch = local::begin_watch(&member.serving()?.handle, &self.path, true, after)?;
                 let events = stream::try_unfold((watch, asked), move |(mut watch, mut asked)| async move {
                     let next = tokio::select! {
                         biased;

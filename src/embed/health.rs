@@ -1,7 +1,9 @@
 //! The health of an embedded member.
 
 use super::error::Error;
-use crate::server::Server;
+use super::local::Local;
+use crate::frontend::Front;
+use crate::server::{Server, ServerHandle};
 
 impl Server {
     /// Checks whether this member serves reads and writes now, as `/health` does. It does not wait.
@@ -18,14 +20,26 @@ impl Server {
     /// - [`Error::Unavailable`]: it has just started, and the cluster cannot lose another member yet. Or it
     ///   has another problem, such as a disk or a consensus thread that hangs.
     pub fn health(&self) -> Result<(), Error> {
-        if let Some(end) = self.handle().end() {
-            return Err(Error::Stopped(end));
-        }
-        self.front.checks().into_iter().try_for_each(|check| match check {
-            (_, None) => Ok(()),
-            ("leader" | "caught-up", Some(problem)) => Err(Error::NoQuorum(problem)),
-            ("writes", Some(problem)) => Err(Error::NoSpace(problem)),
-            (_, Some(problem)) => Err(Error::Unavailable(problem)),
-        })
+        self.handle().end().map_or_else(|| check(&self.front), |end| Err(Error::Stopped(end)))
     }
+}
+
+impl ServerHandle {
+    /// Like [`Server::health`]. During a start, [`Error::Unavailable`] says what the member waits for.
+    ///
+    /// It fails with [`Error::Stopped`] only if no restart follows.
+    pub fn health(&self) -> Result<(), Error> {
+        let member = Local::Restarting(self.slot.clone());
+        let health = member.serving().and_then(|member| check(&member.front));
+        member.end().map_or(health, |end| Err(Error::Stopped(end)))
+    }
+}
+
+fn check(front: &Front) -> Result<(), Error> {
+    front.checks().into_iter().try_for_each(|check| match check {
+        (_, None) => Ok(()),
+        ("leader" | "caught-up", Some(problem)) => Err(Error::NoQuorum(problem)),
+        ("writes", Some(problem)) => Err(Error::NoSpace(problem)),
+        (_, Some(problem)) => Err(Error::Unavailable(problem)),
+    })
 }

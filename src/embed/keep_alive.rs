@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::error::Error;
 use super::keeper::Keeper;
+use super::local::{Local, next_restart};
 use super::operations::renewable;
 use super::registration::Registration;
 use super::retries::Retries;
@@ -71,6 +72,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<KeepAlive, Error>> {
         Box::pin(async move {
             let mut registration = Registration::new(self.clone(), key, value, renewable(ttl));
+            let member = self.local();
             let keeper = Keeper::start(self.local(), |registered, stop| async move {
                 let mut retries = Retries::new("keep_alive");
                 let next = loop {
@@ -85,7 +87,7 @@ impl Client {
                     }
                 };
                 _ = registered.send(());
-                keep(registration, next, &stop.requested).await
+                keep(registration, member, next, &stop.requested).await
             });
             Ok(KeepAlive(keeper.await?.0))
         })
@@ -117,14 +119,22 @@ impl KeepAlive {
 }
 
 /// Renews the key at `next` and later, until `stop`. Then deletes it.
-async fn keep(mut registration: Registration, next: Instant, stop: &CancellationToken) -> Result<(), Error> {
+async fn keep(
+    mut registration: Registration,
+    member: Option<Local>,
+    next: Instant,
+    stop: &CancellationToken,
+) -> Result<(), Error> {
     let mut schedule = RenewalSchedule::new(registration.ttl());
-    let mut next = schedule.after_success(next);
+    let (mut next, mut restart) = (schedule.after_success(next), next_restart(member.as_ref()));
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}
+            // The next member may lack the key.
+            () = restart.cancelled() => {}
             () = stop.cancelled() => return registration.give_up().await,
         }
+        restart = next_restart(member.as_ref());
         next = match registration.register().await {
             Ok(due) => schedule.after_success(due),
             Err(error) => {

@@ -39,11 +39,9 @@ impl Keeper {
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         // The shutdown waits until this receiver is dropped.
-        let shutdown = member.as_ref().map(|member| member.releases.subscribe());
+        let shutdown = member.as_ref().map(|member| member.releases().subscribe());
         if shutdown.as_ref().is_some_and(|has_begun| *has_begun.borrow()) {
-            return Err(member
-                .and_then(|member| member.handle.end())
-                .map_or_else(shutting_down, Error::Stopped));
+            return Err(member.and_then(|member| member.end()).map_or_else(shutting_down, Error::Stopped));
         }
 
         let dropped = CancellationToken::new();

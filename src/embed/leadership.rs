@@ -4,6 +4,7 @@ use super::error::Error;
 use super::keeper::Keeper;
 use crate::system::boot_time::BootTime;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The leadership of this process. Created by [`Client::campaign`](crate::Client::campaign).
 ///
@@ -15,6 +16,8 @@ pub struct Leadership {
     pub(super) token: u64,
     /// The time until which this process is certainly the leader; `None` when the leadership is lost.
     pub(super) valid_until: watch::Receiver<Option<BootTime>>,
+    /// Cancelled when the embedded member is replaced. The task notices that a moment later.
+    pub(super) restart: CancellationToken,
     pub(super) keeper: Keeper,
 }
 
@@ -32,7 +35,7 @@ impl Leadership {
     /// Whether this process is still the leader. The time during which the machine was suspended counts.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        let is_renewed = self.valid_until.has_changed().is_ok();
+        let is_renewed = self.valid_until.has_changed().is_ok() && !self.restart.is_cancelled();
         is_renewed && self.valid_until.borrow().is_some_and(|end| BootTime::now() < end)
     }
 
@@ -41,7 +44,7 @@ impl Leadership {
     /// If the key cannot be renewed, this returns a third of the TTL before it expires. Stop the work in
     /// that time, and then drop the leadership. If somebody deletes or replaces the key, this returns at
     /// once, and another process may be the leader already. It also returns when the embedded member begins
-    /// to [shut down](crate::Server::shutdown).
+    /// to [shut down](crate::Server::shutdown) or to [restart](crate::ServerHandle#restarts).
     ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.

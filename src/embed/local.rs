@@ -4,34 +4,84 @@ use super::error::Error;
 use super::operations::{Condition, Depth, Lookup, Read, Write};
 use super::tasks::read_ahead;
 use super::types::{Event, Node};
-use crate::frontend::{Front, check_peer_urls};
+use crate::frontend::check_peer_urls;
 use crate::member::{BackendError, ClockReading, Member, WatchItem, WatchRequest};
-use crate::member::{Handle, Watch};
+use crate::member::{Handle, ServerError, Watch};
 use crate::replica::MemberChange;
-use crate::server::Releases;
+use crate::server::{Access, Releases, Slot};
 use crate::store::{self, Command, Compare, Key};
 use crate::v2_client;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// A store with more nodes is listed on another thread.
 const SMALL_STORE_NODES: usize = 1_000;
 
 /// An embedded member.
 #[derive(Clone)]
-pub(super) struct Local {
-    pub(super) handle: Handle,
-    pub(super) front: Front,
-    pub(super) releases: Releases,
-    pub(super) span: tracing::Span,
+pub(super) enum Local {
+    /// That of a `Server`.
+    Fixed(Arc<Access>, Releases),
+    /// The present one of a `ServerHandle`.
+    Restarting(Arc<Slot>),
 }
 
 impl Local {
-    /// Fails if the member has ended. A write has then certainly changed nothing.
-    pub(super) fn serving(&self) -> Result<&Handle, Error> {
-        self.handle.end().map_or(Ok(&self.handle), |end| Err(Error::Unavailable(end.to_string())))
+    /// Fails if the member starts or has ended. A write has then certainly changed nothing.
+    pub(super) fn serving(&self) -> Result<Cow<'_, Arc<Access>>, Error> {
+        let member = match self {
+            Self::Fixed(member, _) => Cow::Borrowed(member),
+            Self::Restarting(slot) => match (slot.end.get(), slot.member()) {
+                (Some(end), _) => return Err(Error::Unavailable(end.to_string())),
+                (None, None) => {
+                    return Err(Error::Unavailable(format!("the member is starting: {}", slot.phase())));
+                }
+                (None, Some(member)) => Cow::Owned(member),
+            },
+        };
+        member.handle.end().map_or(Ok(member), |end| Err(Error::Unavailable(end.to_string())))
     }
+
+    /// Returns why no request will be served again, if that is so.
+    pub(super) fn end(&self) -> Option<ServerError> {
+        match self {
+            Self::Fixed(member, _) => member.handle.end(),
+            Self::Restarting(slot) => slot.end.get().cloned(),
+        }
+    }
+
+    async fn ended(&self) -> ServerError {
+        match self {
+            Self::Fixed(member, _) => member.handle.ended().await,
+            Self::Restarting(slot) => slot.end.wait().await.clone(),
+        }
+    }
+
+    pub(super) fn releases(&self) -> &Releases {
+        match self {
+            Self::Fixed(_, releases) => releases,
+            Self::Restarting(slot) => &slot.releases,
+        }
+    }
+}
+
+/// Returns a token that is cancelled at the next restart of the embedded member. Other members have none.
+///
+/// If the token was taken before a request, and is not cancelled after it, its member has served that request.
+pub(super) fn next_restart(member: Option<&Local>) -> CancellationToken {
+    match member {
+        Some(Local::Restarting(slot)) => slot.next_restart(),
+        _ => CancellationToken::new(),
+    }
+}
+
+/// The error of a watch whose member was replaced.
+pub(super) fn restarted() -> Error {
+    Error::Unavailable("the member has started again".to_owned())
 }
 
 /// Returns a task that outlives its call. Its panic stops the embedded member, if there is one.
@@ -41,7 +91,8 @@ pub(super) fn supervisor_task(
     work: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
     match member {
-        Some(member) => member.span.in_scope(|| member.handle.supervisor().task(name, work)),
+        Some(Local::Fixed(member, _)) => member.span.in_scope(|| member.handle.supervisor().task(name, work)),
+        Some(Local::Restarting(slot)) => slot.span.in_scope(|| slot.supervisor.task(name, work)),
         None => work,
     }
 }
@@ -51,10 +102,10 @@ pub(super) async fn until_stopped<T>(
     member: Option<Local>,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let Some(Local { handle, .. }) = member else { return work.await };
+    let Some(member) = member else { return work.await };
     tokio::select! {
-        end = handle.ended() => Err(Error::Stopped(end)),
-        result = work => result.map_err(|error| handle.end().map_or(error, Error::Stopped)),
+        end = member.ended() => Err(Error::Stopped(end)),
+        result = work => result.map_err(|error| member.end().map_or(error, Error::Stopped)),
     }
 }
 
@@ -84,8 +135,7 @@ pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) 
     }
 }
 
-pub(super) async fn write(member: &Local, write: Write) -> Result<Node, Error> {
-    let handle = member.serving()?;
+pub(super) async fn write(member: &Access, write: Write) -> Result<Node, Error> {
     check_size(write.value.as_deref().unwrap_or_default(), member.front.config().limits.max_body_bytes)?;
     let key = Key::parse(write.key.as_bytes());
     let ttl = write.ttl.map(|ttl| ttl.as_millis().max(1) as u64);
@@ -99,7 +149,7 @@ pub(super) async fn write(member: &Local, write: Write) -> Result<Node, Error> {
             Command::CompareAndSwap { key, compare: compare(write.condition), value, ttl, refresh }
         }
     };
-    let event = apply(handle, command).await?;
+    let event = apply(&member.handle, command).await?;
     Ok(event.node)
 }
 
@@ -156,13 +206,12 @@ fn compare(condition: Condition) -> Compare {
 
 /// Starts a watch after this index. It ends after an error.
 pub(super) fn watch(
-    member: &Local,
+    member: &Access,
     key: &str,
     recursive: bool,
     after: u64,
 ) -> Result<BoxStream<'static, Result<Event, Error>>, Error> {
-    let handle = member.serving()?;
-    let events = stream::try_unfold(begin_watch(handle, key, recursive, after)?, |mut watch| async {
+    let events = stream::try_unfold(begin_watch(&member.handle, key, recursive, after)?, |mut watch| async {
         Ok(Some((next_event(&mut watch).await?, watch)))
     });
     Ok(read_ahead(events.boxed(), &member.span, |error| Err(Error::of_task(error))))
@@ -188,9 +237,8 @@ pub(super) async fn next_event(watch: &mut Watch) -> Result<Event, Error> {
     }
 }
 
-pub(super) fn new_discovery_url(member: &Local, size: u32) -> BoxFuture<'_, Result<String, Error>> {
+pub(super) fn new_discovery_url(member: &Access, size: u32) -> BoxFuture<'_, Result<String, Error>> {
     Box::pin(async move {
-        member.serving()?;
         let config = member.front.config();
         // The announced URLs come last.
         let Some(base) = config.browsers.client_urls.last().filter(|_| config.apis.enable_v2) else {

@@ -14,7 +14,7 @@ impl Client {
     /// Dropping the future has no effect on the cluster.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         match self.connection() {
-            Connection::Member(member) => Ok(local::members(member.serving()?)),
+            Connection::Member(member) => Ok(local::members(&member.serving()?.handle)),
             Connection::Http(client) => remote::members(client).await,
         }
     }
@@ -25,7 +25,7 @@ impl Client {
     /// Dropping the future has no effect on the cluster.
     pub async fn leader(&self) -> Result<Member, Error> {
         match self.connection() {
-            Connection::Member(member) => local::leader(member.serving()?),
+            Connection::Member(member) => local::leader(&member.serving()?.handle),
             Connection::Http(client) => remote::leader(client).await,
         }
     }
@@ -43,7 +43,7 @@ impl Client {
     ) -> Result<Member, Error> {
         let peer_urls: Vec<String> = peer_urls.into_iter().map(Into::into).collect();
         match self.connection() {
-            Connection::Member(member) => local::add_member(member.serving()?, peer_urls).await,
+            Connection::Member(member) => local::add_member(&member.serving()?.handle, peer_urls).await,
             Connection::Http(client) => remote::add_member(client, &peer_urls).await,
         }
     }
@@ -56,7 +56,7 @@ impl Client {
     pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
         match self.connection() {
             Connection::Member(member) => {
-                local::change_members(member.serving()?, MemberChange::Promote { id }).await.map(drop)
+                local::change_members(&member.serving()?.handle, MemberChange::Promote { id }).await.map(drop)
             }
             Connection::Http(client) => remote::promote_member(client, id).await,
         }
@@ -70,7 +70,7 @@ impl Client {
     pub async fn new_discovery_url(&self, size: u32) -> Result<String, Error> {
         parse_cluster_size(&size.to_string()).map_err(Error::Invalid)?;
         match self.connection() {
-            Connection::Member(member) => local::new_discovery_url(member, size).await,
+            Connection::Member(member) => local::new_discovery_url(&*member.serving()?, size).await,
             Connection::Http(client) => remote::new_discovery_url(client, size).await,
         }
     }
@@ -82,7 +82,7 @@ impl Client {
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
         match self.connection() {
             Connection::Member(member) => {
-                local::change_members(member.serving()?, MemberChange::Remove { id }).await.map(drop)
+                local::change_members(&member.serving()?.handle, MemberChange::Remove { id }).await.map(drop)
             }
             Connection::Http(client) => remote::remove_member(client, id).await,
         }
@@ -101,7 +101,7 @@ impl Client {
         match self.connection() {
             Connection::Member(member) => {
                 let peer_urls = check_peer_urls(peer_urls).map_err(Error::Invalid)?;
-                local::change_members(member.serving()?, MemberChange::Update { id, peer_urls })
+                local::change_members(&member.serving()?.handle, MemberChange::Update { id, peer_urls })
                     .await
                     .map(drop)
             }
@@ -119,7 +119,7 @@ impl Client {
     /// If the future is dropped, the change may still be applied, as after [`Error::MaybeApplied`].
     pub async fn finish_upgrade(&self) -> Result<bool, Error> {
         match self.connection() {
-            Connection::Member(member) => local::finish_upgrade(member.serving()?).await,
+            Connection::Member(member) => local::finish_upgrade(&member.serving()?.handle).await,
             Connection::Http(client) => remote::finish_upgrade(client).await,
         }
     }

@@ -33,7 +33,7 @@ where
         released => released,
     };
     if released.as_ref().is_err_and(Error::is_transient) {
-        let delays_shutdown = member.as_ref().map(|member| member.releases.subscribe());
+        let delays_shutdown = member.as_ref().map(|member| member.releases().subscribe());
         let retry = async move {
             let _delays_shutdown = delays_shutdown;
             let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);

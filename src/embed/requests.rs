@@ -210,7 +210,7 @@ impl Delete {
         self.condition.check()?;
         match self.client.connection() {
             Connection::Member(member) => {
-                local::delete(member.serving()?, &self.key, self.recursive, self.condition).await
+                local::delete(&member.serving()?.handle, &self.key, self.recursive, self.condition).await
             }
             Connection::Http(client) => {
                 remote::delete(client, &self.key, self.recursive, self.condition).await
@@ -238,7 +238,7 @@ impl Client {
 
     pub(super) async fn look_up(&self, key: &str, stale: bool, depth: Depth) -> Result<Lookup, Error> {
         match self.connection() {
-            Connection::Member(member) => local::read(member.serving()?, key, stale, depth).await,
+            Connection::Member(member) => local::read(&member.serving()?.handle, key, stale, depth).await,
             Connection::Http(client) => remote::read(client, key, stale, depth).await,
         }
     }
@@ -246,7 +246,7 @@ impl Client {
     pub(super) async fn write(&self, write: Write) -> Result<Node, Error> {
         write.condition.check()?;
         match self.connection() {
-            Connection::Member(member) => local::write(member, write).await,
+            Connection::Member(member) => local::write(&*member.serving()?, write).await,
             Connection::Http(client) => remote::write(client, write).await,
         }
     }

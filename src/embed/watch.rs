@@ -78,7 +78,8 @@ impl WatchRequest {
         };
         let events = match self.client.connection() {
             Connection::Member(member) => {
-                let events = local::watch(member, &self.key, self.recursive, after)?;
+                let member = member.serving()?.into_owned();
+                let events = local::watch(&member, &self.key, self.recursive, after)?;
                 if member.handle.summary().index < implied_by_start(after) {
                     let checked = async move { self.check_start(after).await.map(|()| events) };
                     stream::once(checked).try_flatten().boxed()

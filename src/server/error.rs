@@ -210,7 +210,7 @@ impl From<DiscoveryError> for StartError {
 }
 
 /// The reason why [`Server::leave`](super::Server::leave) has failed. The member has stopped anyway.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveError {
     /// An error had already stopped the member.

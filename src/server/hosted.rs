@@ -39,41 +39,62 @@ impl Server {
     /// Dropping the future stops the member in the background. It may have joined its cluster already, so
     /// keep its data directory. The start can be repeated at once.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_on_thread(config, Purpose::Run).await
+        Self::start_for(config, Purpose::Run).await
     }
 
-    pub(super) fn start_on_thread(
+    pub(super) fn start_for(
         config: Config,
         purpose: Purpose,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async move {
-            let data_dir = config.data_dir();
-            while let Some(ended) = abandoned_start(&data_dir) {
-                ended.cancelled().await;
-            }
-            let (runtime, cancel) = (Handle::current(), CancellationToken::new());
-            let mut start =
-                Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
-            // With this level, every filter that passes an event also passes the span.
-            let span = tracing::error_span!(parent: None, "member", name = config.name);
-            let work = move || span.in_scope(|| runtime.block_on(launch(config, purpose, &cancel)));
-            let started = start.thread.insert(tokio::task::spawn_blocking(work)).await;
-            start.thread = None;
-            started.map_err(|error| StartError::Thread(error.into()))?
-        })
+        let start = start_on_thread(&config.clone(), async move |tasks| {
+            let (warnings, machine) = (config.warnings(), SharedMachine::new(&config, false));
+            let (phase, mut kept) = (watch::Sender::default(), KeptPorts::default());
+            let launch = Self::launch(config, warnings, &machine, purpose, phase, tasks, &mut kept);
+            Ok((Box::pin(launch).await?, ()))
+        });
+        Box::pin(async move { start.await.map(|(server, ())| server) })
     }
 }
 
-async fn launch(config: Config, purpose: Purpose, cancel: &CancellationToken) -> Result<Server, StartError> {
-    let (warnings, audience, mut tasks) = (config.warnings(), config.audience, JoinSet::new());
-    let (machine, mut kept) = (SharedMachine::new(&config, false), KeptPorts::default());
-    let started = tokio::select! {
-        biased; // the runtime may have lost its timers
-        () = cancel.cancelled() => Err(StartError::Thread(io::ErrorKind::Interrupted.into())),
-        started = Box::pin(Server::launch(config, warnings, &machine, purpose, watch::Sender::default(), &mut tasks, &mut kept)) => started,
+/// Names an embedded member in the log.
+pub(super) fn span_of(config: &Config) -> tracing::Span {
+    // With this level, every filter that passes an event also passes the span.
+    tracing::error_span!(parent: None, "member", name = config.name)
+}
+
+/// Runs `launch` on a thread that may block. It gets the tasks of [`Server::launch`], and can pass on a value.
+pub(super) fn start_on_thread<T: Send + 'static>(
+    config: &Config,
+    launch: impl AsyncFnOnce(&mut JoinSet<()>) -> Result<(Server, T), StartError> + Send + 'static,
+) -> BoxFuture<'static, Result<(Server, T), StartError>> {
+    let (data_dir, span, audience) = (config.data_dir(), span_of(config), config.audience);
+    let work = move |runtime: Handle, cancel: CancellationToken| {
+        let (_span, mut tasks) = (span.enter(), JoinSet::new());
+        runtime.block_on(async {
+            let started = tokio::select! {
+                biased; // the runtime may have lost its timers
+                () = cancel.cancelled() => Err(StartError::Thread(io::ErrorKind::Interrupted.into())),
+                started = launch(&mut tasks) => started,
+            };
+            tasks.shutdown().await;
+            started.map_err(|error| error.reworded(audience))
+        })
     };
-    tasks.shutdown().await;
-    started.map_err(|error| error.reworded(audience))
+    Box::pin(async move {
+        await_abandoned_start(&data_dir).await;
+        let (runtime, cancel) = (Handle::current(), CancellationToken::new());
+        let mut start = Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
+        let started = start.thread.insert(tokio::task::spawn_blocking(move || work(runtime, cancel))).await;
+        start.thread = None;
+        started.map_err(|error| StartError::Thread(error.into()))?
+    })
+}
+
+/// Waits until no cancelled start uses this directory and its ports.
+pub(super) async fn await_abandoned_start(data_dir: &Path) {
+    while let Some(ended) = abandoned_start(data_dir) {
+        ended.cancelled().await;
+    }
 }
 
 fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {
@@ -83,15 +104,15 @@ fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {
 }
 
 /// Ends a start whose future is dropped.
-struct Start {
+struct Start<T: Send + 'static> {
     data_dir: PathBuf,
     runtime: Handle,
     cancel: CancellationToken,
     /// `None` after the program has got the result.
-    thread: Option<JoinHandle<Result<Server, StartError>>>,
+    thread: Option<JoinHandle<Result<(Server, T), StartError>>>,
 }
 
-impl Drop for Start {
+impl<T: Send + 'static> Drop for Start<T> {
     fn drop(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         self.cancel.cancel();
@@ -99,7 +120,8 @@ impl Drop for Start {
         ABANDONED.lock().unwrap_or_else(PoisonError::into_inner).push((self.data_dir.clone(), ended.clone()));
         let ended = ended.drop_guard();
         self.runtime.spawn(async move {
-            if let Ok(Ok(server)) = thread.await {
+            if let Ok(Ok((server, rest))) = thread.await {
+                drop(rest);
                 _ = server.shutdown().await;
             }
             drop(ended);

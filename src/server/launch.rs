@@ -142,7 +142,8 @@ impl Server {
             launch.tasks.spawn_until_stopped(detour.run(agent, serving.handle.clone(), new_forwarder));
         }
         let (data_dir, member, start) =
-            launch.get_data((way, locked), disk, &serving, &peer_listeners, agent.as_ref()).await?;
+            launch.get_data((way.clone(), locked), disk, &serving, &peer_listeners, agent.as_ref()).await?;
+        let start_kind = super::start_kind::StartKind::of(&way, &member);
         launch.report_leftovers(&serving.handle, has_flag)?;
         if let Some(settings) = start.first_healing_settings() {
             serving.handle.set_first_healing(settings);
@@ -173,6 +174,7 @@ impl Server {
             description: config.description(),
             transfer_timeout: config.election_timeout.max(TRANSFER_TIMEOUT_MIN),
             config: Box::new(config),
+            start_kind,
             handle: serving.handle,
             announced: signals.announced,
             departing: signals.departing,

@@ -1,9 +1,12 @@
 //! Starts and stops a member: reads its configuration, recovers its data directory or forms a
 //! cluster, creates its threads, and opens its ports.
 
+mod access;
+mod caretaker;
 pub mod config;
 mod error;
 mod fleet;
+mod handle;
 mod hosted;
 mod launch;
 mod memory;
@@ -18,7 +21,9 @@ mod recover;
 pub(crate) mod relay;
 mod restarts;
 mod running;
+mod slot;
 mod start;
+mod start_kind;
 mod tasks;
 mod tls;
 mod wiring;
@@ -28,9 +33,11 @@ pub use crate::logging::print_problem;
 pub use crate::member::{ServerError, StopCause};
 #[cfg(feature = "server")]
 pub(crate) use crate::transport::{ONE_WAY, OTHER_ADDRESS};
+pub(crate) use access::Access;
 pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub(crate) use fleet::newcomer::NO_MEMBER_YET;
+pub use handle::ServerHandle;
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]
@@ -40,6 +47,7 @@ pub use process::serve;
 pub use recover::{RecoverError, RecoveryPlan};
 pub(crate) use running::Releases;
 pub use running::Server;
+pub(crate) use slot::Slot;
 #[cfg(feature = "server")]
 pub(crate) use start::follow::way_back;
 #[cfg(feature = "server")]
@@ -51,3 +59,4 @@ pub use start::restore::{RestoreError, Restored, restore};
 pub(crate) use start::restore::{restore_point, step_after_restore};
 #[cfg(feature = "server")]
 pub(crate) use start::takeover::{Rehearsal, go_back, rehearse};
+pub use start_kind::StartKind;

@@ -4,6 +4,7 @@ use super::error::StartError;
 use super::launch::Purpose;
 use super::running::Server;
 use super::start::follow::way_back;
+use crate::member::ServerError;
 use crate::replica::{Obstacle, Survivors};
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -32,6 +33,9 @@ pub enum RecoverError {
     /// The member has stopped for the recovery, and could not start again.
     #[error(transparent)]
     Start(#[from] StartError),
+    /// The same for the member of a [`ServerHandle`](crate::ServerHandle), which has then stopped for good.
+    #[error(transparent)]
+    Stopped(ServerError),
 }
 
 impl RecoveryPlan {
@@ -196,7 +200,7 @@ impl Server {
             self.releases.send_replace(true);
             // If the member has failed meanwhile, the start finds out whether its data is usable.
             _ = self.stop_at_once().await;
-            *self = Self::start_on_thread((*self.config).clone(), plan.purpose()).await?;
+            *self = Self::start_for((*self.config).clone(), plan.purpose()).await?;
             Ok(())
         })
     }

@@ -1,8 +1,10 @@
 //! A running member, and how it stops.
 
+use super::access::Access;
 use super::config::{Config, HttpUrl};
 use super::error::LeaveError;
 use super::fleet::departure::depart;
+use super::start_kind::StartKind;
 use super::tls::TlsPorts;
 use crate::frontend;
 use crate::member::driver::input::DriverInput;
@@ -27,14 +29,14 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping member waits for its threads. One of them may still write a large checkpoint.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often [`Server::ready`] looks at the health checks.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(10);
-
 /// A running member of a cluster.
 ///
 /// The member serves clients on the tokio runtime that calls [`Server::start`], and starts threads
 /// for the consensus core and the disk. [`Server::shutdown`] stops it gracefully. Dropping it stops
 /// it too, but does not wait until it has stopped.
+///
+/// **Prefer [`Server::spawn`] in a service.** Its handle can be shared, exists while the start still waits, and
+/// starts the member again when the daemon would.
 ///
 /// The member listens on two ports: for clients that use HTTP, and for other members. By default,
 /// only programs on the same machine can reach them. Everybody who can reach the port for clients can
@@ -103,6 +105,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Server {
     /// With the ports that the system has chosen.
     pub(super) config: Box<Config>,
+    pub(super) start_kind: StartKind,
     pub(super) handle: Handle,
     pub(super) client_urls: Vec<HttpUrl>,
     /// Whether the cluster has applied the announcement of this process.
@@ -145,6 +148,12 @@ impl Server {
         &self.client_urls
     }
 
+    /// Whether the member has bootstrapped, joined, resumed or restored.
+    #[must_use]
+    pub fn start_kind(&self) -> StartKind {
+        self.start_kind
+    }
+
     /// Returns a handle for requests to this member.
     #[must_use]
     #[doc(hidden)] // `client` is for other programs
@@ -171,25 +180,24 @@ impl Server {
     }
 
     fn await_health(&self) -> BoxFuture<'_, Result<(), ServerError>> {
-        Box::pin(async move {
-            loop {
-                self.announced().await?;
-                // All members reach their quota together, and they still serve reads and deletes.
-                if self.front.checks().iter().all(|(name, problem)| problem.is_none() || *name == "writes") {
-                    return Ok(());
-                }
-                tokio::time::sleep(HEALTH_INTERVAL).await;
-            }
-        })
+        Box::pin(async move { self.access().ready().await })
     }
 
-    /// Waits until the member accepts writes: it has had a leader, and the cluster knows its client URLs.
+    /// Waits until the member accepts writes.
     pub(crate) async fn announced(&self) -> Result<(), ServerError> {
-        let mut announced = self.announced.clone();
-        tokio::select! {
-            biased;
-            end = self.handle.ended() => Err(end),
-            Ok(_) = announced.wait_for(|announced| *announced) => Ok(()),
+        self.access().announced().await
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        Access {
+            handle: self.handle.clone(),
+            front: self.front.clone(),
+            #[cfg(feature = "v3")]
+            v3: self.v3.clone(),
+            span: self.span.clone(),
+            announced: self.announced.clone(),
+            client_urls: self.client_urls.clone(),
+            start_kind: self.start_kind,
         }
     }
 

@@ -42,6 +42,11 @@ impl Supervisor {
         self.0.get().copied()
     }
 
+    /// Waits for [`Self::panicked`].
+    pub(crate) async fn await_panic(&self) -> &'static str {
+        self.0.wait().await
+    }
+
     /// Starts a thread.
     pub(crate) fn thread(
         &self,

@@ -52,7 +52,8 @@ impl Args {
         mailbox.order.write(&order)?;
         let answer = await_answer(mailbox, &mailbox.order, order.number, self.timeout).await?;
         answer.ok_or_else(|| {
-            format!("{NO_DAEMON}. A program that embeds a member must call `Server::recover`").into()
+            format!("{NO_DAEMON}. A program that embeds a member answers only if it uses `Server::spawn`")
+                .into()
         })
     }
 }

@@ -5,7 +5,7 @@ use crate::embed::error::Error;
 use crate::embed::local::{self, Local};
 use crate::embed::operations::{Depth, Lookup};
 use crate::embed::tasks::{in_task, read_ahead};
-use crate::frontend::{InProcess, KvRequest};
+use crate::frontend::KvRequest;
 use crate::history::HistoryId;
 use crate::proto::v3::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::v2_client;
@@ -16,6 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::Instrument as _;
 
@@ -42,19 +43,14 @@ pub struct Client(Transport);
 
 #[derive(Clone)]
 enum Transport {
-    Member(Arc<Embedded>),
+    Member(Arc<Local>),
     /// The v2 client has the same endpoints and settings.
     Grpc(Arc<v3_client::Client>, v2_client::Client),
 }
 
-struct Embedded {
-    member: Local,
-    services: InProcess,
-}
-
 impl Client {
-    pub(in crate::embed) fn embedded(member: Local, services: InProcess) -> Self {
-        Self(Transport::Member(Arc::new(Embedded { member, services })))
+    pub(in crate::embed) fn embedded(member: Local) -> Self {
+        Self(Transport::Member(Arc::new(member)))
     }
 
     /// Uses the endpoints and settings of a v2 client.
@@ -76,7 +72,7 @@ impl Client {
     /// Whether its embedded member has stopped for good; see [`crate::Client::is_stopped`].
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        matches!(&self.0, Transport::Member(embedded) if embedded.member.handle.end().is_some())
+        matches!(&self.0, Transport::Member(embedded) if embedded.end().is_some())
     }
 
     pub(super) fn is_embedded(&self) -> bool {
@@ -85,9 +81,14 @@ impl Client {
 
     pub(super) fn local(&self) -> Option<Local> {
         match &self.0 {
-            Transport::Member(embedded) => Some(embedded.member.clone()),
+            Transport::Member(embedded) => Some(Local::clone(embedded)),
             Transport::Grpc(..) => None,
         }
+    }
+
+    /// See [`local::next_restart`].
+    pub(super) fn next_restart(&self) -> CancellationToken {
+        local::next_restart(self.local().as_ref())
     }
 
     /// Counts the connections so far. While the number stays the same, all new calls use the same one.
@@ -98,7 +99,7 @@ impl Client {
         }
     }
 
-    /// The bootstrap of the cluster in use, if it has shown one. That of an embedded member never changes.
+    /// The bootstrap of the cluster in use, if it has shown one. That of an embedded member changes only at a restart.
     pub(super) fn history_id(&self) -> Option<HistoryId> {
         match &self.0 {
             Transport::Member(..) => None,
@@ -111,9 +112,8 @@ impl Client {
         Box::pin(async move {
             match &self.0 {
                 Transport::Member(embedded) => {
-                    let Embedded { member, services } = &**embedded;
-                    member.serving()?;
-                    let responses = services.call(call.path, call.requests());
+                    let member = embedded.serving()?;
+                    let responses = member.v3.call(call.path, call.requests());
                     let responses = read_ahead(responses, &member.span, |error| Err(interrupted(error)));
                     call.receive(responses).await.map_err(|status| call::failed(call, &status))
                 }
@@ -127,11 +127,11 @@ impl Client {
         })
     }
 
-    /// Like [`Self::call_kv`], but tries [`InProcess::try_short_read`] first.
+    /// Like [`Self::call_kv`], but tries [`try_short_read`](crate::frontend::InProcess::try_short_read) first.
     pub(super) async fn call_range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         if let Transport::Member(embedded) = &self.0 {
-            embedded.member.serving()?;
-            let read = embedded.services.try_short_read(&request).await;
+            let member = embedded.serving()?;
+            let read = member.v3.try_short_read(&request).await;
             if let Some(response) = read.map_err(|status| call::error(&status, false))? {
                 return Ok(response);
             }
@@ -145,13 +145,13 @@ impl Client {
         let Transport::Member(embedded) = &self.0 else {
             return Box::pin(self.call(Q::PATH, kind, &request)).await;
         };
-        embedded.member.serving()?;
-        let span = embedded.member.span.clone();
+        let member = embedded.serving()?;
+        let span = member.span.clone();
         // Simple requests also work with other executors.
-        let response = if embedded.services.is_light(&request) || Handle::try_current().is_err() {
-            embedded.services.serve(request).instrument(span).await
+        let response = if member.v3.is_light(&request) || Handle::try_current().is_err() {
+            member.v3.serve(request).instrument(span).await
         } else {
-            let services = embedded.services.clone();
+            let services = member.v3.clone();
             let served: BoxFuture<'_, _> =
                 Box::pin(async move { services.serve(request).await }.instrument(span));
             in_task(served).await.unwrap_or_else(|error| Err(interrupted(&error)))
@@ -177,7 +177,8 @@ impl Caller for Client {
     async fn has_v2_ttl(&self, key: &str) -> bool {
         let found = match &self.0 {
             Transport::Member(embedded) => {
-                local::read(&embedded.member.handle, key, false, Depth::Node).await
+                let Ok(member) = embedded.serving() else { return false };
+                local::read(&member.handle, key, false, Depth::Node).await
             }
             Transport::Grpc(_, v2) => crate::embed::remote::read(v2, key, false, Depth::Node).await,
         };

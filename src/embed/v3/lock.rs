@@ -19,6 +19,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// How long [`Client::try_lock`] waits for the cluster. An election takes much less.
 const TRY_TIME: Duration = Duration::from_secs(15);
@@ -141,9 +142,9 @@ impl Client {
                 }
                 outcome.and(candidate.queue.client.give_up(candidate.lease).await)
             });
-            let (keeper, (queued, valid_until)) = keeper.await?;
+            let (keeper, (queued, valid_until, restart)) = keeper.await?;
             let token = queued.create_revision.cast_unsigned();
-            Ok(Lock { queued, leadership: Leadership { token, valid_until, keeper } })
+            Ok(Lock { queued, leadership: Leadership { token, valid_until, restart, keeper } })
         })
     }
 
@@ -229,8 +230,8 @@ impl Lock {
     }
 }
 
-/// The key of the owner, and the time until which it certainly exists.
-type Elected = (QueueKey, watch::Receiver<Option<BootTime>>);
+/// The key of the owner, the time until which it certainly exists, and the restart that ends the lock.
+type Elected = (QueueKey, watch::Receiver<Option<BootTime>>, CancellationToken);
 
 struct Candidate {
     queue: Queue,
@@ -250,9 +251,13 @@ impl Candidate {
     ) -> Result<(), Error> {
         let mut elected = Some(elected);
         loop {
-            let pause = match (self.attempt(&mut elected).await, &mut retries) {
-                (Err(error), Some(retries)) => retries.pause(error)?,
-                (ended, _) => return ended,
+            // The next member of a `ServerHandle` may have another history, in which this process is not the owner.
+            let restart = self.queue.client.next_restart();
+            let attempted = restart.run_until_cancelled(self.attempt(&mut elected, &restart)).await;
+            let pause = match (attempted, &mut retries) {
+                (None, _) if !self.is_elected => Duration::ZERO,
+                (Some(Err(error)), Some(retries)) => retries.pause(error)?,
+                (ended, _) => return ended.unwrap_or(Ok(())),
             };
             // After an outage, a task revokes the lease.
             _ = self.queue.client.give_up(self.lease).await;
@@ -262,7 +267,11 @@ impl Candidate {
     }
 
     /// Takes `elected` when it has the lock. It fails only before that.
-    async fn attempt(&mut self, elected: &mut Option<oneshot::Sender<Elected>>) -> Result<(), Error> {
+    async fn attempt(
+        &mut self,
+        elected: &mut Option<oneshot::Sender<Elected>>,
+        restart: &CancellationToken,
+    ) -> Result<(), Error> {
         loop {
             let (lease, sent) = self.grant().await?;
             let (sender, mut valid_until) = watch::channel(Some(sent + lease.ttl));
@@ -284,7 +293,7 @@ impl Candidate {
             };
             if let Some(elected) = elected.take() {
                 self.is_elected = true;
-                _ = elected.send((queued.clone(), valid_until.clone()));
+                _ = elected.send((queued.clone(), valid_until.clone(), restart.clone()));
             }
             let overdue = async {
                 loop {

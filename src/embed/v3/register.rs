@@ -55,9 +55,12 @@ impl Client {
                             Err(error) => sleep(retries.pause(error)?).await,
                         }
                     };
+                    let mut restart = client.next_restart();
                     _ = registered.send(());
                     loop {
-                        sleep_until(next).await;
+                        // After a restart, the member may lack the key.
+                        restart.run_until_cancelled(sleep_until(next)).await;
+                        restart = client.next_restart();
                         next = match registration.keep(&client).await {
                             Ok(due) => schedule.after_success(due),
                             Err(error) => {

@@ -9,6 +9,7 @@ use super::keys::Keys;
 use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
+use crate::embed::local::restarted;
 use crate::frontend::InProcess;
 use crate::history::Anchor;
 use crate::net::backoff::Backoff;
@@ -21,6 +22,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// The first and the longest pause before a watch starts again. It doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -80,6 +82,7 @@ impl WatchRequest {
     }
 
     async fn send(self) -> Result<Watch, Error> {
+        let restart = self.client.next_restart();
         let revision = match self.after {
             Some(revision) => revision,
             None => self.current_revision().await?,
@@ -92,7 +95,7 @@ impl WatchRequest {
             Err(Error::NoQuorum(_)) if !self.client.is_embedded() => stream::empty().boxed(),
             Err(error) => return Err(error),
         };
-        let source = Source { request: self, responses, revision, seen, anchor };
+        let source = Source { request: self, responses, revision, seen, anchor, restart };
         let batches = stream::try_unfold(source, |mut source| async move {
             let events = source.next().await?;
             Ok(Some(((events, source.revision), source)))
@@ -128,6 +131,8 @@ struct Source {
     /// The cluster has had this revision. It is below `revision` only if the watch begins in the future.
     seen: i64,
     anchor: Anchor,
+    /// The next member of a `ServerHandle` may have another history.
+    restart: CancellationToken,
 }
 
 impl Source {
@@ -145,6 +150,9 @@ impl Source {
                 }
                 // The header of this response says nothing about the events that were sent.
                 Some(Ok(response)) if response.created => {
+                    if self.restart.is_cancelled() {
+                        return Err(restarted());
+                    }
                     self.check_member(types::revision(response.header)).await?;
                     if self.anchor.has_moved(self.request.client.history_id()) {
                         return Err(Error::EventsLost(bootstrapped_again("revision", self.revision)));

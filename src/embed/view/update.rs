@@ -8,7 +8,7 @@
 
 use super::{Snapshot, State, View};
 use crate::embed::error::Error;
-use crate::embed::local::{Local, supervisor_task, until_stopped};
+use crate::embed::local::{Local, next_restart, restarted, supervisor_task, until_stopped};
 use crate::embed::retries::Retries;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// Time between two confirmations.
 pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
@@ -107,7 +108,7 @@ pub(in crate::embed) async fn follow<S: Source>(
         end: None,
     });
     let ask = watch::Sender::new(());
-    let updater = Updater { source, state: sender, ask: ask.clone() };
+    let updater = Updater { member: member.clone(), source, state: sender, ask: ask.clone() };
     let listed = async {
         loop {
             match (updater.list(first_list).await, &mut retries) {
@@ -138,9 +139,12 @@ pub(in crate::embed) async fn follow<S: Source>(
 struct Listed {
     at: Instant,
     took: Duration,
+    /// The list is only valid for the embedded member from which it was read.
+    restart: CancellationToken,
 }
 
 struct Updater<S: Source> {
+    member: Option<Local>,
     source: S,
     state: watch::Sender<State<S::Item>>,
     /// See [`Source::steps`].
@@ -166,13 +170,13 @@ impl<S: Source> Updater<S> {
 
     /// Replaces the keys.
     async fn list(&self, freshness: Freshness) -> Result<Listed, Error> {
-        let sent = Instant::now();
+        let (sent, restart) = (Instant::now(), next_restart(self.member.as_ref()));
         let snapshot = Snapshot::empty().after(self.source.list(freshness).await?).await;
         self.publish(snapshot, true);
         if freshness == Freshness::Confirmed {
             self.confirmed(sent, sent.elapsed());
         }
-        Ok(Listed { at: Instant::now(), took: sent.elapsed() })
+        Ok(Listed { at: Instant::now(), took: sent.elapsed(), restart })
     }
 
     async fn watch(&self, listed: Listed) -> Result<Infallible, Error> {
@@ -192,8 +196,13 @@ impl<S: Source> Updater<S> {
         // A new list is worth its cost only if the watch is much further behind.
         let patience = FRESH + (listed.took * 2).min(FRESH * 20);
         tokio::select! {
-            failed = apply => failed,
+            biased;
+            () = listed.restart.cancelled() => {
+                self.state.send_modify(|state| state.fresh_until = Instant::now());
+                Err(restarted())
+            }
             failed = self.confirm(reached, patience) => failed,
+            failed = apply => failed,
         }
     }
 

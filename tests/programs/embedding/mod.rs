@@ -5,6 +5,7 @@ mod alone;
 mod answers;
 mod calls;
 mod defaults;
+mod handles;
 mod healing;
 mod lasting;
 mod lifecycle;
