@@ -104,12 +104,11 @@ impl Caretaker {
     ) -> Result<(Server, Restarts), LeaveError> {
         let (settings, phase) = (config.clone(), self.slot.phase.clone());
         let start = start_on_thread(config, async move |tasks| {
-            let mut restarts = match previous {
-                Some(restarts) => restarts,
-                None => {
-                    let warnings = settings.warnings();
-                    Restarts::new(settings, warnings, false)
-                }
+            let mut restarts = if let Some(restarts) = previous {
+                restarts
+            } else {
+                let (settings, warnings) = settings.choose_address(&phase).await;
+                Restarts::new(settings, warnings, false)
             };
             loop {
                 if let Some(server) = Box::pin(restarts.start(phase.clone(), tasks)).await? {

@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 ///
 /// - after a recovery from this member, through [`recover`](Self::recover) or the command `quorate recover`,
 /// - after a recovery from another member, which this one then joins,
-/// - when its automatic address changes, and
+/// - when its [automatic address](Config::auto_peer_url) changes, and
 /// - when a mount covers its directory, or its disk fails in a cluster with a token or a secret. It then waits for the disk.
 ///
 /// | what the program has | during a restart | afterwards |

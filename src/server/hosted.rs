@@ -1,7 +1,7 @@
 //! The start of a member inside another program. It blocks no thread of the host's runtime, and can
 //! be cancelled.
 
-use super::config::Config;
+use super::config::{Config, ConfigError};
 use super::error::StartError;
 use super::fleet::shared_machine::SharedMachine;
 use super::launch::Purpose;
@@ -47,6 +47,10 @@ impl Server {
         purpose: Purpose,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         let start = start_on_thread(&config.clone(), async move |tasks| {
+            // This member would keep an address that the machine has lost.
+            if config.needs_address {
+                return Err(ConfigError("`Config::auto_peer_url` needs `Server::spawn`".to_owned()).into());
+            }
             let (warnings, machine) = (config.warnings(), SharedMachine::new(&config, false));
             let (phase, mut kept) = (watch::Sender::default(), KeptPorts::default());
             let launch = Self::launch(config, warnings, &machine, purpose, phase, tasks, &mut kept);

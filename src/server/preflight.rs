@@ -29,7 +29,9 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
             );
         }
         Some(Err(reason)) => {
-            return Err(ConfigError(format!("-peer-addr auto finds no address: {reason}")).into());
+            return Err(
+                ConfigError(format!("{} finds no address: {reason}", config.name_of_auto_address())).into()
+            );
         }
         None => {}
     }

@@ -14,6 +14,11 @@ impl Config {
         Self { name: name.into(), data_dir: Some(data_dir.into()), ..Self::default() }
     }
 
+    /// Like [`new`](Self::new()), and names the member after its host, so that all replicas can have the same settings.
+    pub fn for_host(data_dir: impl Into<PathBuf>) -> Self {
+        Self::new(super::own_address::host_name(), data_dir)
+    }
+
     /// Listens for clients at this URL, and announces it to them. With port 0, the system chooses a
     /// free port; see [`Server::client_urls`](crate::Server::client_urls).
     ///
@@ -37,7 +42,32 @@ impl Config {
         let url = url.into();
         self.listen_peer_urls = vec![url.clone()];
         self.initial_advertise_peer_urls = vec![url];
+        self.needs_address = false;
         self
+    }
+
+    /// Like [`peer_url`](Self::peer_url()), at this port of an address that the member finds itself, as the daemon does
+    /// with `-peer-addr auto`. It needs [`Server::spawn`](crate::Server::spawn), because a new address needs a restart.
+    ///
+    /// The member takes the first of these:
+    ///
+    /// 1. The URL and the name of its entry in the [`initial_cluster`](Self::initial_cluster()). That is the one with
+    ///    its name, or with an address of this machine.
+    /// 2. The address with which it has last reached its cluster.
+    /// 3. The address on its route to `peers`, to the initial members, or to the discovery service. The start waits
+    ///    while there is no route.
+    ///
+    /// The member corrects the last two while it runs. Without a secret or peer certificates, it takes no public
+    /// address. Behind NAT, use `peer_url`.
+    ///
+    /// ```
+    /// # let (token, secret) = ("http://10.0.0.9:4001/token", "0123456789abcdef".repeat(2));
+    /// let config = quorate::Config::for_host("/var/lib/app").auto_peer_url(7001).discovery(token).cluster_secret(secret);
+    /// assert_eq!(config.validate(), Ok(()));
+    /// ```
+    #[must_use]
+    pub fn auto_peer_url(self, port: u16) -> Self {
+        Self { needs_address: true, ..self.peer_url(("127.0.0.1", port)) }
     }
 
     /// Creates a cluster of these members: their names and peer URLs, including those of this member.

@@ -57,9 +57,9 @@ use std::time::Duration;
 ///
 /// | topic | methods | fields |
 /// | --- | --- | --- |
-/// | identity and storage | [`new`](Self::new()) | `name`, `data_dir`, `wal_dir` |
+/// | identity and storage | [`new`](Self::new()), [`for_host`](Self::for_host()) | `name`, `data_dir`, `wal_dir` |
 /// | client addresses | [`client_url`](Self::client_url()), [`without_client_port`](Self::without_client_port()) | `listen_client_urls`, `advertise_client_urls`, `listen_metrics_urls` |
-/// | peer addresses | [`peer_url`](Self::peer_url()) | `listen_peer_urls`, `initial_advertise_peer_urls` |
+/// | peer addresses | [`peer_url`](Self::peer_url()), [`auto_peer_url`](Self::auto_peer_url()) | `listen_peer_urls`, `initial_advertise_peer_urls` |
 /// | bootstrap | [`initial_cluster`](Self::initial_cluster()), [`discovery`](Self::discovery()), [`join`](Self::join()) | `initial_cluster`, `initial_cluster_state`, `initial_cluster_token`, `discovery`, `discovery_srv`, `discovery_srv_name`, `standby`, `peers` |
 /// | self-healing | [`keep_voters`](Self::keep_voters()) | `self_healing`, `cluster_active_size`, `cluster_max_members`, `cluster_vote_delay`, `cluster_remove_delay`, `cluster_sync_interval`, `zone`, `may_vote` |
 /// | peer security | [`cluster_secret`](Self::cluster_secret()) | `cluster_secret`, `peer_tls`, `peer_client_cert_auth`, `peer_allowed`, `peer_skip_client_san_verification`, `peer_auto_tls` |
@@ -89,6 +89,8 @@ pub struct Config {
     pub listen_peer_urls: Vec<HttpUrl>,
     /// The URLs that other members use to reach this one. The cluster notices if they differ at a later start.
     pub initial_advertise_peer_urls: Vec<HttpUrl>,
+    /// See [`Config::auto_peer_url`].
+    pub(crate) needs_address: bool,
     /// With `-peer-addr auto`: where the address comes from, or why there is none.
     pub(crate) peer_address_source: Option<Result<peer_address::AddressSource, String>>,
     /// Whether `listen_client_urls` follow from `-addr`.
@@ -316,6 +318,7 @@ impl Default for Config {
             advertise_client_urls: vec![client],
             listen_peer_urls: vec![peer.clone()],
             initial_advertise_peer_urls: vec![peer],
+            needs_address: false,
             peer_address_source: None,
             listens_on_addr: false,
             listens_on_peer_addr: false,

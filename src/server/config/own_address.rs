@@ -7,9 +7,53 @@ use crate::net::resolver::look_up;
 use crate::server::config::peer_address::AddressSource;
 use crate::server::config::{Config, HttpUrl, InitialMember};
 use crate::server::start::record::last_peer_urls;
+use crate::text::setting::Setting;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::sync::watch;
 
-const NO_ENTRY: &str = "no entry of -initial-cluster has the name or an address of this machine";
+/// Begins the reason for a missing address if the network may still come up.
+const NO_ROUTE: &str = "there is no route to";
+
+/// How often an embedded member looks for a route. The packaged unit restarts the daemon as often.
+const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Config {
+    /// Makes the first choice for [`Self::auto_peer_url`], and returns the warnings about the result. Waits while
+    /// there is no route, and blocks its thread for lookups.
+    pub(in crate::server) async fn choose_address(
+        mut self,
+        phase: &watch::Sender<String>,
+    ) -> (Self, Vec<String>) {
+        let Some(default) = self.initial_advertise_peer_urls.first().filter(|_| self.needs_address) else {
+            let warnings = self.warnings();
+            return (self, warnings);
+        };
+        let has_tls = self.peer_tls.cert.is_some() || self.peer_auto_tls;
+        let default = if has_tls { default.to_https() } else { default.clone() };
+        self.listens_on_peer_addr = self.listen_peer_urls == self.initial_advertise_peer_urls;
+        let (config, own) = loop {
+            match find(&self, Some(&self.name), &default) {
+                Ok((url, source)) => break (self.moved_to(url.clone(), source), warning(&self, &url)),
+                Err(reason) if reason.starts_with(NO_ROUTE) => {
+                    let text = format!("waiting for an address: {reason}");
+                    if phase.send_replace(text.clone()) != text {
+                        tracing::warn!("{text}");
+                    }
+                    tokio::time::sleep(ROUTE_INTERVAL).await;
+                }
+                Err(reason) => break (Self { peer_address_source: Some(Err(reason)), ..self }, None),
+            }
+        };
+        let warnings = config.warnings().into_iter().chain(own).collect();
+        (config, warnings)
+    }
+
+    /// What messages call the automatic address.
+    pub(in crate::server) fn name_of_auto_address(&self) -> &'static str {
+        self.audience.choose("-peer-addr auto", "`Config::auto_peer_url`")
+    }
+}
 
 /// `default` has the scheme and the port for an address outside the list. `name` is the name that the operator has set.
 ///
@@ -39,12 +83,13 @@ pub(super) fn find(
     let is_own =
         |url: &HttpUrl| url.addresses().into_iter().flatten().any(|address| has_address(address.ip()));
     if let Some(member) =
-        only(config.initial_cluster.iter().filter(|it| it.peer_urls.iter().any(is_own)).collect())?
+        only(config, config.initial_cluster.iter().filter(|it| it.peer_urls.iter().any(is_own)).collect())?
     {
         return Ok(of_entry(member));
     }
     if !config.initial_cluster.is_empty() && !config.can_join_by_itself() {
-        return Err(NO_ENTRY.to_owned());
+        let listed = config.name_of(Setting::InitialCluster);
+        return Err(format!("no entry of {listed} has the name or an address of this machine"));
     }
     // An invalid URL explains why its host is missing or unknown.
     let invalid = config.discovery.as_deref().and_then(|url| discovery::parse_url(url).err());
@@ -67,23 +112,29 @@ fn known_entry<'a>(
     let was_own = || {
         config.initial_cluster.iter().find(|member| last.is_some_and(|url| member.peer_urls.contains(url)))
     };
-    Ok(only(config.entries_with_own_ip())?.or_else(|| named(&config.name)).or_else(was_own))
+    Ok(only(config, config.entries_with_own_ip())?.or_else(|| named(&config.name)).or_else(was_own))
 }
 
-fn only(mut entries: Vec<&InitialMember>) -> Result<Option<&InitialMember>, String> {
+fn only<'a>(
+    config: &Config,
+    mut entries: Vec<&'a InitialMember>,
+) -> Result<Option<&'a InitialMember>, String> {
     if entries.len() > 1 {
-        return Err("several entries of -initial-cluster have an address of this machine, so it needs -name"
-            .to_owned());
+        let [listed, name] = [Setting::InitialCluster, Setting::Name].map(|it| config.name_of(it));
+        return Err(format!(
+            "several entries of {listed} have an address of this machine, so it needs {name}"
+        ));
     }
     Ok(entries.pop())
 }
 
 /// Returns the address on the first usable route, and the host to which that leads.
 fn by_route(config: &Config) -> Result<(IpAddr, String), String> {
-    let mut reason = "it needs -discovery, -discovery-endpoints or -initial-cluster".to_owned();
+    let sources = config.audience.choose("-discovery, -discovery-endpoints", "`Config::discovery`");
+    let mut reason = format!("it needs {sources} or {}", config.name_of(Setting::InitialCluster));
     let mut refused = None;
     for (host, port) in config.named_members().into_iter().chain(config.service_targets()) {
-        let mut explain = |error| reason = format!("there is no route to {host}: {error}");
+        let mut explain = |error| reason = format!("{NO_ROUTE} {host}: {error}");
         let mut targets = look_up(&host, port).map_err(&mut explain).unwrap_or_default();
         // All machines should choose the same family.
         targets.sort_by_key(SocketAddr::is_ipv6);
@@ -95,16 +146,21 @@ fn by_route(config: &Config) -> Result<(IpAddr, String), String> {
             }
             refused = Some(format!(
                 "the route to {host} has the public address {ip}, and there is no cluster secret: set \
-                 -cluster-secret-file, or name an address in -peer-addr"
+                 {}, or name an address in {}",
+                config.name_of(Setting::ClusterSecret),
+                config.name_of(Setting::PeerAddr)
             ));
         }
     }
     Err(refused.unwrap_or(reason))
 }
 
-pub(super) fn warning(url: &HttpUrl) -> Option<String> {
+pub(super) fn warning(config: &Config, url: &HttpUrl) -> Option<String> {
     url.is_loopback().then(|| {
-        format!("-peer-addr auto has chosen {url}, which other machines cannot reach: set the address")
+        format!(
+            "{} has chosen {url}, which other machines cannot reach: set the address",
+            config.name_of_auto_address()
+        )
     })
 }
 

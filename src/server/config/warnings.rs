@@ -42,7 +42,7 @@ impl Config {
         }
         // If `-peer-addr auto` has found nothing, the start fails with the reason.
         if self.discovery.as_deref().is_some_and(is_remote)
-            && !matches!(self.peer_address_source, Some(Err(_)))
+            && self.peer_address_source.as_ref().map_or(!self.needs_address, Result::is_ok)
             && let Some(url) = self.initial_advertise_peer_urls.iter().find(|url| url.is_loopback())
         {
             warnings.push(format!(

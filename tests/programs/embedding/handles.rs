@@ -192,3 +192,21 @@ async fn clients_registrations_and_views_outlast_a_recovery_but_locks_and_watche
     assert_eq!(returned.start_kind(), Some(StartKind::Joined));
     assert_eq!(eventually("a read", async || returned.client().get("/later").await).await.value, "written");
 }
+
+#[tokio::test]
+async fn an_automatic_address_is_that_of_the_own_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let (own, alone) =
+        (("127.0.0.1", free_port()), Config::for_host(dir.path()).auto_peer_url(1).without_client_port());
+    let listed = alone.clone().initial_cluster([("listed", own)]);
+    let refusal = Server::start(listed.clone()).await.unwrap_err().to_string();
+    assert!(refusal.contains("needs `Server::spawn`"), "{refusal}");
+    let failure = wait_for("the end", Server::spawn(alone).ended()).await.unwrap_err().to_string();
+    assert!(failure.starts_with("`Config::auto_peer_url` finds no address: it needs `Config::"), "{failure}");
+
+    let members = spawn_ready(listed).await.client().members().await.unwrap();
+    assert_eq!(
+        (&*members[0].name, &members[0].peer_urls),
+        ("listed", &vec![format!("http://127.0.0.1:{}", own.1)])
+    );
+}

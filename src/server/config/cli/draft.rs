@@ -143,8 +143,9 @@ impl Draft {
 
         let found = own_address::find(&self.config, self.name.as_deref(), &default);
         self.name = Some(self.config.name.clone());
+        self.warnings
+            .extend(found.as_ref().ok().and_then(|(url, _)| own_address::warning(&self.config, url)));
         self.config.peer_address_source = Some(found.map(|(url, source)| {
-            self.warnings.extend(own_address::warning(&url));
             self.peer.addr = Some(url);
             if let AddressSource::Entry(name) = &source {
                 self.name = Some(name.clone());
