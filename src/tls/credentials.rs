@@ -2,7 +2,7 @@
 
 use super::authorities::Authorities;
 use super::chain::Side;
-use super::config::{Settings, TUNNEL_PROTOCOL, Verified};
+use super::config::{Settings, Verified};
 use super::error::TlsError;
 use super::expiry::{Expiry, since_epoch};
 use super::explain::certificate_text;
@@ -31,6 +31,18 @@ impl Credentials {
     /// Reads and checks the files.
     pub(crate) fn read(settings: &Settings) -> Result<Self, TlsError> {
         Self::new(Files::read(&settings.files)?, settings)
+    }
+
+    /// These have no files, and never change or expire.
+    pub(super) fn of_secret(server: ServerConfig, client: ClientConfig) -> Self {
+        Self {
+            files: Files { identity: None, client: None, trusted_ca: None, crl: None },
+            added_lists: Vec::new(),
+            server: Some(Arc::new(server)),
+            client: Arc::new(client),
+            authorities: Arc::new(Authorities::new(Some(Vec::new()), Vec::new())),
+            expiries: Vec::new(),
+        }
     }
 
     /// Checks the files together, and builds the configurations.
@@ -62,7 +74,6 @@ impl Credentials {
             let mut server = server_config(&settings.protocol, own, callers, &settings.allowed);
             // The first match wins. A proxy that offers both needs HTTP/2 for gRPC, and etcd chooses it too.
             server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-            server.alpn_protocols.extend(settings.is_from_secret.then(|| TUNNEL_PROTOCOL.to_vec()));
             Arc::new(server)
         });
         let client = Arc::new(client_config(&settings.protocol, files.caller()?, servers));

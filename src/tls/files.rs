@@ -42,11 +42,6 @@ impl File {
         Ok(file)
     }
 
-    /// Content that this process has made from the cluster secret.
-    pub(super) fn in_memory(content: Vec<u8>) -> Self {
-        Self { path: "(cluster secret)".into(), content, is_public: false, is_regular: false }
-    }
-
     pub(super) fn invalid(&self, reason: String) -> TlsError {
         TlsError::Invalid { path: self.path.clone(), reason }
     }

@@ -7,7 +7,6 @@ use super::credentials::Credentials;
 use super::error::TlsError;
 use super::expiry::Expiry;
 use super::explain::{explain, explain_secret, find_error};
-use super::files::Files;
 use super::stream::SecureStream;
 use crate::limits::LogLimit;
 use rustls::pki_types::ServerName;
@@ -95,20 +94,19 @@ impl TlsPort {
 
     /// Like [`Self::open`]. A port without a certificate can only open connections.
     pub(crate) fn new(settings: Settings) -> Result<Arc<Self>, TlsError> {
-        let files = Files::read(&settings.files)?;
-        Self::with_files(settings, files)
+        let credentials = Credentials::read(&settings)?;
+        Ok(Self::with_credentials(settings, credentials))
     }
 
-    pub(super) fn with_files(settings: Settings, files: Files) -> Result<Arc<Self>, TlsError> {
-        let credentials = Credentials::new(files, &settings)?;
-        Ok(Arc::new(Self {
+    pub(super) fn with_credentials(settings: Settings, credentials: Credentials) -> Arc<Self> {
+        Arc::new(Self {
             settings,
             credentials: watch::Sender::new(Arc::new(credentials)),
             must_reload: Notify::new(),
             problem: watch::Sender::new(None),
             log_limit: LogLimit::new(LINES_PER_MINUTE),
             runtime: Handle::current(),
-        }))
+        })
     }
 
     /// Whether callers without TLS are accepted too.

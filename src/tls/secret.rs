@@ -8,23 +8,25 @@
 //! TLS 1.3 with certificates on both sides. The certificates stay in memory, are valid from 1970 to 9999, and name
 //! no address. So neither a clock nor a move can lock a machine out.
 //!
+//! The verifiers of rustls check these certificates, so a secret needs no OpenSSL.
+//!
 //! Every caller sees a signature of the authority, and can test guesses of the secret against it. HKDF does not
 //! slow that down, so the secret must be random and long.
 
-use super::config::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, TlsVersion, Verified};
+use super::config::{
+    AllowedNames, Role, Settings, TUNNEL_PROTOCOL, TlsFiles, TlsProtocol, TlsVersion, Verified,
+};
+use super::credentials::Credentials;
 use super::error::TlsError;
-use super::files::{File, Files, Identity};
 use super::port::TlsPort;
-use openssl::asn1::Asn1Time;
-use openssl::bn::BigNum;
-use openssl::error::ErrorStack;
-use openssl::hash::MessageDigest;
-use openssl::nid::Nid;
-use openssl::pkey::{Id, PKey, Private};
-use openssl::x509::extension::{BasicConstraints, SubjectAlternativeName};
-use openssl::x509::{X509, X509Builder, X509Name};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use ring::hkdf;
-use rustls::pki_types::ServerName;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use std::error::Error;
 use std::sync::Arc;
 
 /// The length of the shortest secret. In hexadecimal digits, these are 128 bits.
@@ -105,45 +107,64 @@ impl<'a> ClusterSecret<'a> {
 
     /// Issues a certificate for this process.
     pub(crate) fn open(&self) -> Result<Arc<TlsPort>, TlsError> {
-        let files = self.issue().map_err(|error| File::in_memory(Vec::new()).invalid(error.to_string()))?;
         let protocol = TlsProtocol { min_version: TlsVersion::V13, ..TlsProtocol::default() };
+        let credentials = self.issue(&protocol).map_err(|error| TlsError::Invalid {
+            path: "(cluster secret)".into(),
+            reason: error.to_string(),
+        })?;
         let settings = Settings {
             verified: Verified::Everybody,
             skips_caller_hosts: true,
-            server_name: Some(ServerName::try_from(HOST).expect("it is a valid host name")),
+            server_name: Some(host()),
             is_from_secret: true,
             accepts_plain: self.accepts_plain(),
             ..Settings::new(Role::Members, &TlsFiles::default(), &protocol, &AllowedNames::default())
         };
-        TlsPort::with_files(settings, files)
+        Ok(TlsPort::with_credentials(settings, credentials))
     }
 
-    fn issue(&self) -> Result<Files, ErrorStack> {
-        let mut authorities = Vec::new();
-        for secret in &self.secrets {
-            let key = authority_key(secret)?;
-            let mut authority = begin_certificate(AUTHORITY, &key)?;
-            authority.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
-            authorities.extend(sign(authority, &key)?);
-        }
+    fn issue(&self, protocol: &TlsProtocol) -> Result<Credentials, Box<dyn Error>> {
+        let authorities: Vec<_> =
+            self.secrets.iter().map(|secret| authority(secret)).collect::<Result<_, _>>()?;
+        let mut trusted = RootCertStore::empty();
+        authorities.iter().try_for_each(|authority| trusted.add(authority.der().clone()))?;
+        let (trusted, provider) = (Arc::new(trusted), protocol.provider());
 
-        let key = PKey::generate_ed25519()?;
-        let mut own = begin_certificate("quorate machine", &key)?;
-        let hosts = SubjectAlternativeName::new().dns(HOST).build(&own.x509v3_context(None, None))?;
-        own.append_extension(hosts)?;
-        let cert = File::in_memory(sign(own, &authority_key(self.secrets[0])?)?);
-        let identity = Identity { cert, key: File::in_memory(key.private_key_to_pem_pkcs8()?) };
-        Ok(Files {
-            identity: Some(identity),
-            client: None,
-            trusted_ca: Some(File::in_memory(authorities)),
-            crl: None,
-        })
+        let key = KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
+        let own =
+            begin_certificate("quorate machine", vec![HOST.to_owned()])?.signed_by(&key, &authorities[0])?;
+        let (chain, key) = (vec![own.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+
+        let callers =
+            WebPkiClientVerifier::builder_with_provider(trusted.clone(), provider.clone()).build()?;
+        let mut server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(protocol.versions())?
+            .with_client_cert_verifier(callers)
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), TUNNEL_PROTOCOL.to_vec()];
+
+        let servers = WebPkiServerVerifier::builder_with_provider(trusted, provider.clone()).build()?;
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(protocol.versions())?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AtAnyAddress(servers)))
+            .with_client_auth_cert(chain, key)?;
+        Ok(Credentials::of_secret(server, client))
     }
 }
 
-fn authority_key(secret: &str) -> Result<PKey<Private>, ErrorStack> {
-    PKey::private_key_from_raw_bytes(&derive(secret, INFO), Id::ED25519)
+fn host() -> ServerName<'static> {
+    ServerName::try_from(HOST).expect("it is a valid host name")
+}
+
+fn authority(secret: &str) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
+    /// Precedes the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
+    const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let key = [PKCS8_PREFIX, &derive(secret, INFO)].concat();
+    let key = KeyPair::from_pkcs8_der_and_sign_algo(&key.into(), &rcgen::PKCS_ED25519)?;
+    let mut certificate = begin_certificate(AUTHORITY, Vec::new())?;
+    certificate.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    CertifiedIssuer::self_signed(certificate, key)
 }
 
 fn derive(secret: &str, info: &[u8]) -> [u8; 32] {
@@ -154,36 +175,53 @@ fn derive(secret: &str, info: &[u8]) -> [u8; 32] {
     bytes
 }
 
-/// There is no common name, which could be taken for a user.
-fn name(organization: &str) -> Result<X509Name, ErrorStack> {
-    let mut name = X509Name::builder()?;
-    name.append_entry_by_nid(Nid::ORGANIZATIONNAME, organization)?;
-    Ok(name.build())
-}
-
-fn begin_certificate(subject: &str, key: &PKey<Private>) -> Result<X509Builder, ErrorStack> {
-    const VERSION_3: i32 = 2;
-    // RFC 5280, 4.1.2.5, has this date for a certificate that does not expire.
-    let (start, end) = (Asn1Time::from_unix(0)?, Asn1Time::from_str_x509("99991231235959Z")?);
-    let serial = BigNum::from_slice(&rand::random::<[u8; 16]>())?.to_asn1_integer()?;
-    let (subject, issuer) = (name(subject)?, name(AUTHORITY)?);
-
-    let mut certificate = X509::builder()?;
-    certificate.set_version(VERSION_3)?;
-    certificate.set_serial_number(&serial)?;
-    certificate.set_subject_name(&subject)?;
-    certificate.set_issuer_name(&issuer)?;
-    certificate.set_not_before(&start)?;
-    certificate.set_not_after(&end)?;
-    certificate.set_pubkey(key)?;
+/// The subject has no common name, which could be taken for a user.
+fn begin_certificate(organization: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
+    let mut certificate = CertificateParams::new(hosts)?;
+    certificate.distinguished_name = DistinguishedName::new();
+    certificate.distinguished_name.push(DnType::OrganizationName, organization);
+    certificate.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    certificate.not_after = rcgen::date_time_ymd(9999, 12, 31);
     Ok(certificate)
 }
 
-/// Returns the certificate as PEM.
-fn sign(mut certificate: X509Builder, authority: &PKey<Private>) -> Result<Vec<u8>, ErrorStack> {
-    // Ed25519 has its own hash function.
-    certificate.sign(authority, MessageDigest::null())?;
-    certificate.build().to_pem()
+/// Lets the verifier of rustls expect [`HOST`], instead of the host that was dialled.
+#[derive(Debug)]
+struct AtAnyAddress(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for AtAnyAddress {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.0.verify_server_cert(certificate, intermediates, &host(), ocsp, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 #[cfg(test)]
@@ -242,11 +280,10 @@ mod tests {
     /// The value is from another implementation of HKDF.
     #[test]
     fn all_releases_derive_the_same_authority() {
-        let seed = authority_key(&expand("A")).unwrap().raw_private_key().unwrap();
-        assert_eq!(
-            BigNum::from_slice(&seed).unwrap().to_hex_str().unwrap().to_string(),
-            "55A4F2EE3E8365F67722ACA1B8AE46C434A1598BF5AF76CB77E4C6B652D5E917"
-        );
+        let seed = hex::decode("55A4F2EE3E8365F67722ACA1B8AE46C434A1598BF5AF76CB77E4C6B652D5E917").unwrap();
+        let expected = ring::signature::Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();
+        let derived = authority(&expand("A")).unwrap();
+        assert_eq!(derived.key().public_key_raw(), ring::signature::KeyPair::public_key(&expected).as_ref());
     }
 
     #[tokio::test]
