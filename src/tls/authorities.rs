@@ -1,7 +1,8 @@
 //! Decides whether a certificate is trusted: it has a valid chain to a configured one, and is not revoked.
 
-use super::chain::{self, Side, other};
+use super::chain::{self, other};
 use super::revocation::{RevocationList, is_revoked};
+use super::side::Side;
 use openssl::x509::{X509, X509Crl, X509Ref};
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, DistinguishedName};

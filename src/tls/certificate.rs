@@ -1,10 +1,10 @@
 //! The certificate of the other side of a connection.
 
-use super::chain::Side;
 use super::config::Settings;
 use super::credentials::Credentials;
 use super::expiry::{now, since_epoch};
 use super::names::{Hosts, common_name};
+use super::side::Side;
 use openssl::x509::X509;
 use rustls::pki_types::CertificateDer;
 use std::fmt;

@@ -1,12 +1,12 @@
 //! Builds the rustls configurations of one port from its files.
 
 use super::authorities::Authorities;
-use super::chain::Side;
 use super::config::{Settings, Verified};
 use super::error::TlsError;
 use super::expiry::{Expiry, since_epoch};
 use super::explain::certificate_text;
 use super::files::{File, Files, Identity};
+use super::side::Side;
 use super::verifier::{Servers, check_names, client_config, server_config};
 use openssl::x509::{X509, X509Crl};
 use rustls::pki_types::CertificateDer;

@@ -35,6 +35,7 @@ mod reload;
 mod revocation;
 mod secret;
 mod self_signed;
+mod side;
 mod signatures;
 mod stream;
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! The handshakes of one port.
 
 use super::certificate::RemoteCertificate;
-use super::chain::Side;
 use super::config::{AllowedNames, Role, Settings, TUNNEL_PROTOCOL, TlsFiles, TlsProtocol, Verified};
 use super::credentials::Credentials;
 use super::error::TlsError;
 use super::expiry::Expiry;
 use super::explain::{explain, explain_secret, find_error};
+use super::side::Side;
 use super::stream::SecureStream;
 use crate::limits::LogLimit;
 use rustls::pki_types::ServerName;

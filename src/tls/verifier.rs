@@ -1,10 +1,11 @@
 //! Lets rustls use our checks of certificates and signatures.
 
 use super::authorities::Authorities;
-use super::chain::{Side, other};
+use super::chain::other;
 use super::client_files::ClientFiles;
 use super::config::{AllowedNames, TlsProtocol, TlsVersion};
 use super::names::{Hosts, common_name};
+use super::side::Side;
 use super::signatures;
 use openssl::x509::X509;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

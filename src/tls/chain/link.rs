@@ -2,8 +2,8 @@
 
 use super::general_names;
 use super::refusal::{other, unacceptable};
-use super::side::Side;
 use crate::tls::expiry::{now, since_epoch};
+use crate::tls::side::Side;
 use openssl::nid::Nid;
 use openssl::pkey::Id;
 use openssl::x509::X509;

@@ -10,7 +10,6 @@ mod link;
 mod name_constraints;
 mod policies;
 mod refusal;
-mod side;
 #[cfg(test)]
 mod tests;
 
@@ -20,8 +19,8 @@ use openssl::x509::X509;
 use refusal::unacceptable;
 use rustls::CertificateError;
 
+use super::side::Side;
 pub(super) use refusal::other;
-pub(super) use side::Side;
 
 /// Upper bound of the signatures that one search checks, as in Go.
 const SIGNATURES_MAX: usize = 100;

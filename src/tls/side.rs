@@ -4,7 +4,7 @@ use rustls::pki_types::ServerName;
 
 /// Which side of a connection has a certificate.
 #[derive(Clone, Debug)]
-pub(in crate::tls) enum Side {
+pub(super) enum Side {
     Client,
     /// The server was called with this name.
     Server(ServerName<'static>),
