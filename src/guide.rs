@@ -40,7 +40,7 @@
 //! | `log` with a feature such as `release_max_level_info` | A compile error, because `raft-engine` sets `max_level_trace` and `release_max_level_debug`. | Drop your feature, and call `log::set_max_level`. |
 //! | `rustls` with its default provider | Quorate adds `ring`. With two providers, your `ClientConfig::builder()` panics. | Call `install_default()` of your provider first. Quorate installs none. |
 //! | `reqwest` 0.13 without a TLS feature | Quorate turns on `rustls-no-provider`, so your `reqwest::Client::new()` panics. | Turn on its feature `rustls`, or first call `install_default()` of a provider of `rustls`. |
-//! | `openssl` | It is compiled and linked statically, and may not find the system's CA certificates. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
+//! | `openssl` | With the feature `certificates`, it is compiled and linked statically, and may not find the system's CA certificates. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
 //! | `cargo audit` | It fails for RUSTSEC-2024-0437 (recursion in `protobuf` 2), and warns that `fxhash` and `instant` are unmaintained. | Pass `--ignore RUSTSEC-2024-0437`. That crate decodes only Raft's messages, from members. |
 //! | `prometheus` 0.13 | Its default registry gets the metrics `raft_engine_*`. | Use a registry of your own. |
 //!

@@ -74,14 +74,16 @@
 //! quorate = { path = "../quorate", default-features = false, features = ["v3"] }
 //! ```
 //!
+//! - `certificates` adds TLS with certificate files, and all URLs with `https://`. It compiles OpenSSL, which needs
+//!   Perl and `make`. A [cluster secret](Config::cluster_secret()) works without it.
 //! - `server` contains the command line, the log and other parts that only the two binaries need.
 //! - `v3` serves the v3 API on the client port, and adds its client, [`v3`].
 //! - `web` adds the web page at `/` of the client port.
 
 // Without `internals`, the parts of the modules that only programs and tests use are not reachable.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
-// The documentation links to `v3`.
-#![cfg_attr(not(feature = "v3"), allow(rustdoc::broken_intra_doc_links))]
+// The documentation links to the items of these features.
+#![cfg_attr(not(all(feature = "v3", feature = "certificates")), allow(rustdoc::broken_intra_doc_links))]
 
 #[macro_use]
 mod crash;
@@ -143,6 +145,7 @@ pub mod internals;
 /// The types of the fields of a [`Config`].
 pub mod config {
     pub use crate::server::config::{ClusterState, HttpUrl, InitialMember};
+    #[cfg(feature = "certificates")]
     pub use crate::tls::{AllowedNames, TlsFiles, TlsProtocol, TlsVersion};
 }
 

@@ -165,6 +165,8 @@ impl fmt::Debug for Client {
 
 /// Settings of a [`Client`] that uses HTTP.
 ///
+/// Endpoints with `https://` and the methods for certificates need the feature `certificates`.
+///
 /// ```no_run
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// // The files that `quorate cert client app` creates.
@@ -218,6 +220,7 @@ impl ClientBuilder {
     /// The client reads its files again for each new connection, so they can be renewed while the program
     /// runs. While one of them is invalid or half written, it keeps their earlier content, and logs a warning.
     #[must_use]
+    #[cfg(feature = "certificates")]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.ca_file = Some(path.into());
         self
@@ -226,6 +229,7 @@ impl ClientBuilder {
     /// Sends the certificate in this file (PEM) to the members. Both files can be renewed; see
     /// [`ca_file`](Self::ca_file).
     #[must_use]
+    #[cfg(feature = "certificates")]
     pub fn identity_files(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity_files = Some((certificate.into(), key.into()));
         self
@@ -233,6 +237,7 @@ impl ClientBuilder {
 
     /// Trusts only these CA certificates (PEM), instead of the system's.
     #[must_use]
+    #[cfg(feature = "certificates")]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.settings = self.settings.ca_pem(pem);
         self.ca_file = None;
@@ -242,6 +247,7 @@ impl ClientBuilder {
     /// Sends this certificate (PEM) to the members. One that will be renewed needs
     /// [`identity_files`](Self::identity_files).
     #[must_use]
+    #[cfg(feature = "certificates")]
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         self.settings = self.settings.identity_pem(certificate, key);
         self.identity_files = None;

@@ -162,6 +162,7 @@ impl Server {
     }
 
     /// Reads the TLS files again at once. The member also does this every few seconds.
+    #[cfg(feature = "certificates")]
     pub fn reload_certificates(&self) {
         self.tls.reload();
     }

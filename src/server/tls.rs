@@ -2,7 +2,7 @@
 
 use super::config::{Config, Port};
 use crate::text::setting::Setting;
-use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort, self_signed};
+use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort};
 use std::future::pending;
 use std::sync::Arc;
 
@@ -17,7 +17,15 @@ pub(crate) struct TlsPorts {
     pub secret_for_calls: Option<Arc<TlsPort>>,
 }
 
+/// There are no files, because [`Config::validate`] has refused each URL that would need them.
+#[cfg(not(feature = "certificates"))]
+#[expect(clippy::unnecessary_wraps)]
+pub(super) fn inspect(_: &Config) -> Result<Vec<String>, TlsError> {
+    Ok(Vec::new())
+}
+
 /// Checks the files of both ports, and returns warnings.
+#[cfg(feature = "certificates")]
 pub(super) fn inspect(config: &Config) -> Result<Vec<String>, TlsError> {
     let read = |port: Port<'_>| port.settings().as_ref().map(Credentials::read);
     let ports: Vec<Credentials> = config.ports().into_iter().filter_map(read).collect::<Result<_, _>>()?;
@@ -34,12 +42,14 @@ pub(super) fn inspect(config: &Config) -> Result<Vec<String>, TlsError> {
     Ok(warnings)
 }
 
+#[cfg_attr(not(feature = "certificates"), expect(unused_variables, unused_mut))]
 fn open_port(config: &Config, port: &Port<'_>) -> Result<Option<Arc<TlsPort>>, TlsError> {
     let Some(mut settings) = port.settings() else { return Ok(None) };
+    #[cfg(feature = "certificates")]
     if port.is_self_signed() {
         // Scripts for etcd look for the certificate there.
         let dir = config.data_dir().join("fixtures").join(port.name);
-        let (cert, key) = self_signed(&dir, &port.hosts(), config.self_signed_cert_validity)?;
+        let (cert, key) = crate::tls::self_signed(&dir, &port.hosts(), config.self_signed_cert_validity)?;
         (settings.files.cert, settings.files.key) = (Some(cert), Some(key));
     }
     TlsPort::new(settings).map(Some)
@@ -66,18 +76,15 @@ impl TlsPorts {
     }
 
     /// Reads all files again.
+    #[cfg(feature = "certificates")]
     pub(super) fn reload(&self) {
         self.all().for_each(|(_, port)| port.reload());
     }
 
     /// Uses changed files. Never returns.
     pub(super) async fn follow_files(self) {
-        let follow = |port: Option<Arc<TlsPort>>| async {
-            match port {
-                Some(port) => port.follow_files().await,
-                None => pending().await,
-            }
-        };
-        tokio::join!(follow(self.clients), follow(self.members));
+        #[cfg(feature = "certificates")]
+        futures_util::future::join_all(self.all().map(|(_, port)| Arc::clone(port).follow_files())).await;
+        pending::<()>().await;
     }
 }

@@ -1,10 +1,13 @@
 //! TLS for clients: those of the tools, of Rust programs, and of a member that calls a client port.
 
+#[cfg(feature = "certificates")]
 use super::authorities::Authorities;
-use super::client_files::{ClientFiles, log_warning};
+use super::client_files::ClientFiles;
 use super::config::{TlsFiles, TlsProtocol};
-use super::error::TlsError;
+use super::error::{TlsError, log_warning};
+#[cfg(feature = "certificates")]
 use super::verifier::{self, Servers};
+#[cfg(feature = "certificates")]
 use super::{pem, signatures};
 use reqwest::{Client, ClientBuilder};
 use rustls::ClientConfig;
@@ -29,6 +32,13 @@ pub(crate) struct ClientTls {
 }
 
 impl ClientTls {
+    #[cfg(not(feature = "certificates"))]
+    #[expect(clippy::unused_self)]
+    pub(crate) fn config(&self) -> Result<ClientConfig, String> {
+        Err(TlsError::Unsupported.to_string())
+    }
+
+    #[cfg(feature = "certificates")]
     pub(crate) fn config(&self) -> Result<ClientConfig, String> {
         let ca = self.ca.as_deref().map(pem::certificates).transpose();
         let ca = ca.map_err(|reason| format!("the certificate authority: {reason}"))?;
@@ -52,6 +62,7 @@ impl ClientTls {
     }
 }
 
+#[cfg(feature = "certificates")]
 fn config(own: Option<CertifiedKey>, files: Option<&Arc<ClientFiles>>, servers: Servers) -> ClientConfig {
     let mut config = verifier::client_config(&TlsProtocol::default(), own, servers);
     if let Some(files) = files {
@@ -76,6 +87,13 @@ pub(crate) fn discovery_client(files: &TlsFiles, builder: ClientBuilder) -> Resu
     build(files, true, builder)
 }
 
+/// The client trusts nobody, so a call of an `https://` URL fails.
+#[cfg(not(feature = "certificates"))]
+fn build(_: &TlsFiles, _: bool, builder: ClientBuilder) -> Result<Client, TlsError> {
+    builder.tls_backend_preconfigured(unused_config()).build().map_err(TlsError::Client)
+}
+
+#[cfg(feature = "certificates")]
 fn build(paths: &TlsFiles, adds_system: bool, builder: ClientBuilder) -> Result<Client, TlsError> {
     let files = ClientFiles::new(TlsFiles { crl: None, ..paths.clone() }, adds_system, log_warning)?;
     let config = config(None, Some(&files), Servers::Renewed(Arc::clone(&files), None));

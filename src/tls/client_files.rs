@@ -97,8 +97,3 @@ impl fmt::Debug for ClientFiles {
         self.paths.fmt(f)
     }
 }
-
-/// Reports invalid files of a [`ClientFiles`] in the log.
-pub(crate) fn log_warning(text: &str) {
-    tracing::warn!("{text}");
-}

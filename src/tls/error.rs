@@ -29,7 +29,15 @@ pub enum TlsError {
         /// The problem.
         reason: String,
     },
+    /// The crate was built without the feature `certificates`.
+    #[error("https:// needs the feature `certificates` of the crate `quorate`")]
+    Unsupported,
     /// The HTTP client cannot be created.
     #[error("cannot create an HTTP client: {0}")]
     Client(#[source] reqwest::Error),
+}
+
+/// Reports invalid files of a client in the log.
+pub(crate) fn log_warning(text: &str) {
+    tracing::warn!("{text}");
 }

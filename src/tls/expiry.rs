@@ -1,5 +1,6 @@
 //! The dates at which certificates and revocation lists expire.
 
+#[cfg(feature = "certificates")]
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -29,6 +30,7 @@ pub(super) fn now() -> Duration {
 }
 
 /// Converts a date to the time since 1970. Zero for earlier and invalid dates.
+#[cfg(feature = "certificates")]
 pub(super) fn since_epoch(date: &Asn1TimeRef) -> Duration {
     let since = Asn1Time::from_unix(0).and_then(|epoch| epoch.diff(date));
     let seconds = since.map_or(0, |since| i64::from(since.days) * 24 * 3600 + i64::from(since.secs));

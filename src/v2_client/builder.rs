@@ -3,7 +3,7 @@
 use super::error::Error;
 use super::http::TracedRequest;
 use super::transport::{Settings, Transport, endpoint_name, parse_endpoint, with_login};
-use crate::tls::ClientFiles;
+use crate::tls::{ClientFiles, TlsError};
 use reqwest::Url;
 use std::fmt;
 use std::sync::Arc;
@@ -158,6 +158,9 @@ impl ClientBuilder {
             endpoints.into_iter().map(|text| parse_endpoint(text.as_ref())).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
+        }
+        if !cfg!(feature = "certificates") && endpoints.iter().any(|url| url.scheme() == "https") {
+            return Err(Error::InvalidConfig(TlsError::Unsupported.to_string()));
         }
         let names: Vec<Url> = endpoints.iter().map(|url| with_login(url, None)).collect();
         self.settings.logins = endpoints.into_iter().filter(|url| !names.contains(url)).collect();

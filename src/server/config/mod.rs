@@ -53,7 +53,8 @@ use std::time::Duration;
 ///
 /// # Settings by topic
 ///
-/// Call the methods first, and then assign fields, because one method may set several fields.
+/// Call the methods first, and then assign fields, because one method may set several fields. The fields
+/// for certificates and TLS need the feature `certificates`; `cluster_secret` does not.
 ///
 /// | topic | methods | fields |
 /// | --- | --- | --- |
@@ -98,30 +99,41 @@ pub struct Config {
     /// Whether `listen_peer_urls` follow from `-peer-addr`.
     pub(crate) listens_on_peer_addr: bool,
     /// Certificates for `https://` URLs of clients.
+    #[cfg(feature = "certificates")]
     pub client_tls: TlsFiles,
     /// Whether clients need a certificate. If its common name is the name of a user, they need no
     /// password. `client_tls.trusted_ca` alone also requires the certificate, but ignores its name.
+    #[cfg(feature = "certificates")]
     pub client_cert_auth: bool,
     /// Certificates for `https://` URLs of members. Without `trusted_ca`, callers need none, and the
     /// member trusts the system's CAs when it calls others.
+    #[cfg(feature = "certificates")]
     pub peer_tls: TlsFiles,
     /// Whether callers of the peer port need a certificate even without `peer_tls.trusted_ca`.
+    #[cfg(feature = "certificates")]
     pub peer_client_cert_auth: bool,
     /// Whether a member may call with a certificate for other hosts than those of its peer URLs.
+    #[cfg(feature = "certificates")]
     pub peer_skip_client_san_verification: bool,
     /// Create a self-signed certificate for the client port, unless `client_tls` has a certificate.
+    #[cfg(feature = "certificates")]
     pub auto_tls: bool,
     /// The same for the peer port. The connections are encrypted, but no certificate is checked.
+    #[cfg(feature = "certificates")]
     pub peer_auto_tls: bool,
     /// How long these certificates are valid, in years.
+    #[cfg(feature = "certificates")]
     pub self_signed_cert_validity: u32,
     /// Restricts the certificates of clients.
+    #[cfg(feature = "certificates")]
     pub client_allowed: AllowedNames,
     /// Restricts the certificates of members.
+    #[cfg(feature = "certificates")]
     pub peer_allowed: AllowedNames,
     /// Secures the connections between the machines; see [`Config::cluster_secret()`].
     pub cluster_secret: Option<String>,
     /// Versions and cipher suites of TLS, on both ports.
+    #[cfg(feature = "certificates")]
     pub tls_protocol: TlsProtocol,
     /// The initial members of the cluster, including this one. If empty, the members that register
     /// at `discovery`, or only this member.
@@ -286,6 +298,30 @@ pub struct Config {
     pub(crate) needs_client_urls: bool,
     /// Decides whether errors and warnings name flags or fields.
     pub(crate) audience: Audience,
+
+    // Without the feature, these keep their defaults, and a program that sets one does not compile.
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) client_tls: TlsFiles,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) client_cert_auth: bool,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) peer_tls: TlsFiles,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) peer_client_cert_auth: bool,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) peer_skip_client_san_verification: bool,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) auto_tls: bool,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) peer_auto_tls: bool,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) self_signed_cert_validity: u32,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) client_allowed: AllowedNames,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) peer_allowed: AllowedNames,
+    #[cfg(not(feature = "certificates"))]
+    pub(crate) tls_protocol: TlsProtocol,
 }
 
 /// Shows what identifies the member, and no secrets.

@@ -1,8 +1,10 @@
 //! Derives the TLS settings of both ports from a [`Config`], and checks that they fit its URLs.
 
 use super::{Config, HttpUrl};
+use crate::discovery::redact;
 use crate::text::setting::Setting;
-use crate::tls::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, Verified};
+use crate::tls::{AllowedNames, Role, Settings, TlsError, TlsFiles, TlsProtocol, Verified};
+use reqwest::Url;
 use std::collections::BTreeSet;
 
 /// The configuration of one port.
@@ -101,7 +103,23 @@ impl Config {
         sockets
     }
 
+    /// A URL of the settings that begins with `https://`.
+    fn https_url(&self) -> Option<String> {
+        let own = [&self.listen_client_urls, &self.advertise_client_urls, &self.listen_metrics_urls];
+        let peers = [&self.listen_peer_urls, &self.initial_advertise_peer_urls, &self.peers];
+        let listed = self.initial_cluster.iter().map(|member| &member.peer_urls);
+        let url = own.into_iter().chain(peers).chain(listed).flatten().find(|url| url.is_https());
+        let service =
+            self.discovery.as_deref().filter(|url| Url::parse(url).is_ok_and(|url| url.scheme() == "https"));
+        url.map(ToString::to_string).or_else(|| service.map(redact))
+    }
+
     pub(super) fn check_tls(&self) -> Result<(), String> {
+        if !cfg!(feature = "certificates")
+            && let Some(url) = self.https_url()
+        {
+            return Err(format!("cannot use {url}: {}", TlsError::Unsupported));
+        }
         let TlsProtocol { min_version, max_version, .. } = self.tls_protocol;
         if max_version.is_some_and(|max| max < min_version) {
             return Err(format!(
