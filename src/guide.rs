@@ -26,7 +26,7 @@
 //!   tasks on your runtime, and end with it.
 //! - **Ports.** Clients may take all but 1,024 file descriptors. See [`Config::without_client_port`](crate::Config::without_client_port).
 //! - **Failures.** A failed disk or a panic stops the member, and not your program, unless that has
-//!   `panic = "abort"`. [`Server::ended`](crate::Server::ended) tells you. No other setting of your profile matters for safety.
+//!   `panic = "abort"`. [`ServerHandle::ended`](crate::ServerHandle::ended) tells you. No other setting of your profile matters for safety.
 //! - **Logs** are events of `tracing`, inside a span `member` with the name. Where one names a flag, such
 //!   as `-force-new-cluster`, use the field of [`Config`](crate::Config) with that name.
 //! - **Systems.** Linux on x86-64 and aarch64. macOS is only for development: the Rust code passes

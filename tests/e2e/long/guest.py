@@ -1,6 +1,10 @@
-"""Runs the example service. Three instances are killed and cut off in turn. Then a group of them grows, shrinks and is replaced."""
+"""Runs the example service. Three instances are killed and cut off in turn. Then a group of them grows, shrinks and is replaced.
+
+Others are recovered and get new addresses. The service is built without the feature `certificates`.
+"""
 
 import argparse
+import contextlib
 import os
 import pathlib
 import re
@@ -9,7 +13,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from support.checking import eventually, expect, expect_equal
-from support.cluster import Context
+from support.cluster import Context, request
 from support.fleet import new_token, plain_service, secret_file
 from support.hosts import Hosts
 from support.programs import start
@@ -27,6 +31,11 @@ def leaders(instances):
     return [instance for instance in instances if last(instance, "role").startswith("leader")]
 
 
+def recover(ctx, directory):
+    """Returns whether the instance with this working directory now continues alone."""
+    return ctx.run(ctx.programs["quorate"], "recover", "--yes", directory / "data").returncode == 0
+
+
 class Service:
     """Instances of the service, and the fencing tokens of their leaders."""
 
@@ -36,13 +45,16 @@ class Service:
         self.registry, url = plain_service(ctx, self.hosts.bridge_address)
         self.settings = {"DISCOVERY": new_token(ctx, url, 3), "SECRET_FILE": secret_file(ctx)}
 
-    def start(self):
-        """Starts an instance on a new host. Its name is the address of that host."""
+    def start(self, finds_address=False):
+        """Starts an instance on a new host. Its name is the first address of that host."""
         number = self.hosts.add()
         name = self.hosts.address(number)
         (self.ctx.dir / name).mkdir()
-        command = ("env", "--chdir", self.ctx.dir / name, *self.hosts.prefix(number), self.program)
-        return start(self.ctx, name, *command, env=self.settings | {"HOST": name})
+        command = ("env", "--chdir", self.ctx.dir / name, *self.hosts.prefix(number))
+        if finds_address:
+            with_host_name = ("unshare", "--uts", "sh", "-c", 'echo "$0" > /proc/sys/kernel/hostname && exec "$@"', name)
+            return start(self.ctx, name, *command, *with_host_name, self.program, env=self.settings)
+        return start(self.ctx, name, *command, self.program, env=self.settings | {"HOST": name})
 
     def settle(self, instances):
         """These instances see exactly each other, and one of them leads."""
@@ -117,6 +129,65 @@ def scale_and_replace(ctx, program, most, replacements, kills):
     print(f"scaling: passed, from 3 to {most} instances and back, and {replacements} replacements")
 
 
+def recover_and_move(ctx, program):
+    """All instances have the same settings, and no code for either event. None of them ends by itself."""
+    service = Service(ctx, program)
+    hosts, instances = service.hosts, [service.start(finds_address=True) for _ in range(3)]
+    service.settle(instances)
+
+    def status(address, method, body=None):
+        with contextlib.suppress(OSError):
+            return request(method, f"http://{address}:8080/settings/kept", body=body).status
+        return None
+
+    eventually(lambda: status(instances[0].name, "PUT", b"1") == 200, 30, "a write")
+    # A member that gives way must have applied what it needs to believe the survivor.
+    eventually(lambda: all(status(instance.name, "GET") == 200 for instance in instances), 30, "all have the write")
+    survivor, *lost = instances
+    for instance in lost:
+        instance.kill()
+        (ctx.dir / f"{instance.name}.log").write_text("")
+    eventually(lambda: recover(ctx, ctx.dir / survivor.name), 60, "the recovery", 0.5)
+    service.settle([survivor])
+    for instance in lost:
+        instance.start()
+    service.settle(instances)
+
+    moved = {number: hosts.address(100 + number) for number in (1, 2, 3)}
+    for number, address in moved.items():
+        hosts.ip("-n", hosts.names[number - 1], "addr", "flush", "dev", "eth0")
+        hosts.ip("-n", hosts.names[number - 1], "addr", "add", f"{address}/24", "dev", "eth0")
+
+    def lists_new_addresses():
+        listed = ctx.run(*hosts.prefix(1), ctx.programs["quorate"], "ctl", "member", "list").stdout
+        return all(f"http://{address}:7001" in listed for address in moved.values())
+
+    eventually(lists_new_addresses, 120, "the members have their new addresses", 0.5)
+    for address in moved.values():
+        eventually(lambda address=address: status(address, "GET") == 200, 60, f"a read through {address}")
+    service.settle(instances)
+    print(f"recovery and new addresses: passed, with the tokens {sorted(set(service.tokens[1:]))}")
+
+
+def meet_certificates(ctx, program):
+    """A daemon, which has the feature, forms one cluster with two instances. An instance refuses `https://`."""
+    service = Service(ctx, program)
+    token, secret = service.settings["DISCOVERY"], service.settings["SECRET_FILE"]
+    daemon = (ctx.programs["quorate"], "-data-dir", ctx.dir / "daemon", "-peer-addr", "auto", "-discovery", token)
+    start(ctx, "daemon", *service.hosts.prefix(service.hosts.add()), *daemon, "-cluster-secret-file", secret)
+    instances = [service.start() for _ in range(2)]
+    service.settle(instances)
+    # The other instance needs the daemon to see the end of this registration.
+    instances.pop().kill()
+    service.settle(instances)
+
+    service.settings["DISCOVERY"] = token.replace("http://", "https://")
+    refused = service.start()
+    expect_equal(refused.wait_for_exit(30), 1, "the exit code with an https:// URL")
+    expect("needs the feature `certificates`" in refused.output(), "the error names the feature")
+    print("certificates: passed")
+
+
 def run_scenario(scenario, quorate, *arguments):
     ctx = Context({"quorate": quorate}, "quorate")
     try:
@@ -136,6 +207,8 @@ def main():
     arguments = parser.parse_args()
     sizes = (10, 20, True) if arguments.long else (5, 3, False)
     run_scenario(fail_in_turn, arguments.quorate, arguments.service)
+    run_scenario(recover_and_move, arguments.quorate, arguments.service)
+    run_scenario(meet_certificates, arguments.quorate, arguments.service)
     run_scenario(scale_and_replace, arguments.quorate, arguments.service, *sizes)
 
 

@@ -18,7 +18,7 @@ import time
 import types
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from guest import last, leaders, run_scenario
+from guest import last, leaders, recover, run_scenario
 from support.checking import eventually, expect, expect_equal
 from support.cluster import request
 from support.disks import FaultyDisk
@@ -75,6 +75,12 @@ class Replicas:
         with contextlib.suppress(OSError):
             return request(method, f"http://{self.hosts.address(ordinal + 1)}:8080{path}", body=body).status
         return None
+
+    def has_member(self, ordinal):
+        """The metrics are empty while the member starts."""
+        with contextlib.suppress(OSError):
+            return "quorate_healthy" in request("GET", f"http://{self.hosts.address(ordinal + 1)}:8080/metrics").text
+        return False
 
     def is_ready(self, ordinal):
         expect(self.running[ordinal].alive, f"{host_name(ordinal)} has ended")
@@ -243,7 +249,7 @@ def leave_and_return(ctx, program):
         # It can ask for its place, but the leader cannot connect to send the log.
         replicas.hosts.drop(ordinal + 1, "behind", "tcp dport 7001")
         replicas.start(ordinal)
-        eventually(lambda: replicas.status(ordinal, "GET", "/metrics") == 200, 60, "`Server::start` has returned")
+        eventually(lambda: replicas.has_member(ordinal), 60, "the start has ended")
         replicas.running[ordinal].process.terminate()
         replicas.hosts.accept(ordinal + 1, "behind")
         expect_equal(replicas.running.pop(ordinal).wait_for_exit(30), 0, "the exit code of the new replica")
@@ -282,19 +288,16 @@ def restart_at_the_quota(ctx, program):
 
 def recover_in_process(ctx, program):
     """Two voters are lost. No process ends: neither the recovered replica, nor one that follows, nor a lost voter that returns."""
-    replicas, plan = Replicas(ctx, program, FOUNDERS), ctx.dir / "plan"
+    replicas = Replicas(ctx, program, FOUNDERS)
     replicas.scale(4)
     replicas.expect_all_writes("three voters and a standby")
     for ordinal in (1, 2):
         replicas.running.pop(ordinal).kill()
 
-    def ask(ordinal, *options):
-        curl = ("curl", "--silent", "--fail", "--noproxy", "*", *options, "127.0.0.1:8081/recovery")
-        return ctx.run(*replicas.hosts.prefix(ordinal + 1), *curl).returncode == 0
+    def survivor_if_recovered():
+        return next(([ordinal] for ordinal in replicas.running if recover(ctx, replicas.volume(ordinal))), None)
 
-    survivor, *_ = eventually(lambda: [ordinal for ordinal in replicas.running if ask(ordinal, "--output", plan)], 60, "a plan", 0.5)
-    expect(not ask(survivor, "--request", "PUT"), "the replica recovers without a confirmed plan")
-    expect(ask(survivor, "--upload-file", plan), "the recovery has failed")
+    [survivor] = eventually(survivor_if_recovered, 60, "the recovery", 0.5)
     await_work(replicas)
     replicas.scale(4)
     await_work(replicas)
