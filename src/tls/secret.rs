@@ -23,6 +23,8 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedN
 use ring::hkdf;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
@@ -144,7 +146,9 @@ impl<'a> ClusterSecret<'a> {
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), TUNNEL_PROTOCOL.to_vec()];
 
         let servers = WebPkiServerVerifier::builder_with_provider(trusted, provider.clone()).build()?;
-        let client = ClientConfig::builder_with_provider(provider)
+        // The server takes P-384 if it is offered. X25519 is much faster, and as strong as the Ed25519 keys.
+        let provider = CryptoProvider { kx_groups: vec![X25519], ..CryptoProvider::clone(&provider) };
+        let client = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(protocol.versions())?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AtAnyAddress(servers)))
