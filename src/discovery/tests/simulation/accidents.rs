@@ -82,7 +82,7 @@ impl World {
                     host.record = Record::Member(Past { settings: Some(0), ..Past::default() });
                 }
                 Some(Accident::Restore) if self.rng.random_bool(0.4) => {
-                    self.hosts[at].background.restores = true
+                    self.hosts[at].background.restores = true;
                 }
                 // 0.10.0 records no settings for a restore without a token.
                 Some(Accident::Restore) if self.rng.random_bool(0.6) => {
@@ -183,7 +183,7 @@ impl World {
         }
         let advertised = if keeps_settings { original.address } else { fresh };
         let (data, record) = (Some(data.clone()), original.record.clone());
-        self.hosts.push(Host { advertised, data, record, ..Host::new(fresh, fresh, original.key) });
+        self.hosts.push(Host { advertised, record, data, ..Host::new(fresh, fresh, original.key) });
         let clone = self.hosts.len() - 1;
         self.start(clone);
         if self.hosts[clone].process.is_none() {

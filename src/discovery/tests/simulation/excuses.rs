@@ -50,7 +50,10 @@ impl World {
         let has_address = is_own(ids::member_id(&host.peer_urls(), "token"));
         match &host.data {
             Some(data) => is_own(data.id) && (has_address || self.have_all_places_keys()),
-            None => has_address && is_current,
+            // Once the cluster has run, only its leader can tell an empty founder from a wiped one.
+            None => {
+                has_address && is_current && self.service.owner().is_none_or(|it| it.present_urls.is_none())
+            }
         }
     }
 

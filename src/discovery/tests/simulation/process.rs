@@ -173,7 +173,7 @@ impl World {
             Action::ReadToken { is_needed } => self.call_service(at, Task::ReadToken { is_needed }, 0),
             Action::Ask(question) => self.ask(at, *question),
             Action::Found { may_join_instead: true } if self.hosts[at].background.restores => {
-                self.on_found(at, None)
+                self.on_found(at, None);
             }
             Action::Found { .. } if self.hosts[at].background.restores => self.stop(at),
             Action::Found { may_join_instead } => {
