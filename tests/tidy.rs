@@ -433,7 +433,7 @@ const UNSUPERVISED: &[&str] = &[
     "member/driver/published.rs",
     "member/driver/thread.rs",
     "server/peer_routes.rs",
-    "server/start/restore.rs",
+    "server/start/restore_command.rs",
     "tls/port.rs",
     "transport/verify.rs",
     // The work outlives a member.

@@ -107,6 +107,10 @@ pub struct Summary {
 }
 
 impl Summary {
+    pub(crate) fn has_one_voter(&self) -> bool {
+        self.member_infos.values().filter(|member| !member.standby).count() == 1
+    }
+
     /// Creates the summary of a store, without users and roles.
     #[must_use]
     pub fn of(store: &Store, raft_index: u64, raft_term: u64, members: Arc<BTreeMap<u64, Member>>) -> Self {

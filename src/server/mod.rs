@@ -52,11 +52,12 @@ pub(crate) use slot::Slot;
 pub(crate) use start::follow::way_back;
 #[cfg(feature = "server")]
 pub(crate) use start::numbers::renumbering_warning;
+pub use start::restore::RestoreError;
 #[cfg(feature = "server")]
-pub(crate) use start::restore::{Numbers, RestoreOptions, restore_with};
-pub use start::restore::{RestoreError, Restored, restore};
+pub(crate) use start::restore::{Numbers, RestoreOptions};
+pub use start::restore_command::{Restored, restore};
 #[cfg(feature = "server")]
-pub(crate) use start::restore::{restore_point, step_after_restore};
+pub(crate) use start::restore_command::{restore_point, restore_with, step_after_restore};
 #[cfg(feature = "server")]
 pub(crate) use start::takeover::{Rehearsal, go_back, rehearse};
 pub use start_kind::StartKind;

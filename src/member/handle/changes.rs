@@ -89,7 +89,9 @@ impl Handle {
     /// Changes some settings of self-healing. Returns when this member has applied the change.
     pub async fn configure_healing(&self, settings: HealingSettings) -> Result<(), MembersError> {
         let first = self.0.first_healing.get().copied();
-        for change in MemberChange::configure(self.status().id, settings, self.summary().healing, first) {
+        for change in
+            MemberChange::configure(self.status().id, settings, self.summary().healing.is_some(), first)
+        {
             self.change_members(change).await?;
         }
         tracing::info!(healing = ?self.summary().healing_settings(), "an operator has changed the settings of self-healing");

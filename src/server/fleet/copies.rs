@@ -3,7 +3,6 @@
 //! Other voters refuse a copy. Nobody refuses a copy of the only voter, and each has a quorum, so that voter looks for its
 //! copy: before it serves, and later, because the other one may have been out of reach. The process that started later stops.
 
-use super::description::has_one_voter;
 use crate::discovery;
 use crate::fleet::urls_of_original;
 use crate::member::driver::input::DriverInput;
@@ -124,7 +123,7 @@ async fn find_other_only_voter(
     loop {
         sleep(INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
-        if !has_one_voter(&summary) || summary.member_infos.get(&status.id).is_none_or(|own| own.standby) {
+        if !summary.has_one_voter() || summary.member_infos.get(&status.id).is_none_or(|own| own.standby) {
             continue;
         }
         // Only the token tells the process at the old address of this one. Without it, both would keep running.

@@ -1,6 +1,5 @@
 //! Keeps the entry of this member in the list of its cluster right.
 
-use crate::member::Summary;
 use crate::member::driver::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::replica::{HealingSettings, MemberChange};
@@ -69,40 +68,4 @@ async fn describe(
         announced.send_if_modified(|known| !std::mem::replace(known, true));
         sleep(if is_settled { INTERVAL } else { SHORT_INTERVAL }).await;
     }
-}
-
-/// Changes the listed peer URLs of this member, and returns whether that has succeeded.
-pub(in crate::server) async fn propose_move(handle: &Handle, listed: &[String], present: &[String]) -> bool {
-    let (old, new) = (listed.join(","), present.join(","));
-    let change = MemberChange::Move { id: handle.status().id, peer_urls: present.to_vec() };
-    if let Err(error) = handle.change_members(change).await {
-        tracing::warn!(old, new, %error, "cannot update the peer URLs of this member: restart it to try again");
-        return false;
-    }
-    tracing::info!(old, new, "this member has moved: updated its peer URLs");
-    true
-}
-
-/// Gives the cluster the `size` of the token that it has taken, because its only member cannot know that from the number of
-/// voters. A cluster without settings also gets the `first` ones.
-pub(in crate::server) async fn resize(handle: &Handle, size: u32, first: Option<HealingSettings>) {
-    loop {
-        let summary = handle.summary();
-        if !summary.is_founding {
-            let Some(settings) = summary.healing.map_or(first, |_| Some(HealingSettings::default())) else {
-                return;
-            };
-            let settings =
-                HealingSettings { size: first.and_then(|first| first.size).or(Some(size)), ..settings };
-            let change = MemberChange::Configure { id: handle.status().id, settings, only_if_unset: false };
-            if handle.change_members(change).await.is_ok() {
-                return;
-            }
-        }
-        sleep(SHORT_INTERVAL).await;
-    }
-}
-
-pub(in crate::server) fn has_one_voter(summary: &Summary) -> bool {
-    summary.member_infos.values().filter(|member| !member.standby).count() == 1
 }

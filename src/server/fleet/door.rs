@@ -1,6 +1,5 @@
 //! Answers the machines that ask for a place on the peer port. [`Door`] decides.
 
-use super::description::has_one_voter;
 use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Door, JoinAnswer, JoinRequest, Judgement, Verdict};
@@ -190,7 +189,7 @@ impl Doorway {
             Judgement::Answer(verdict) => return verdict,
             Judgement::Propose(change) => change,
         };
-        if has_one_voter(&self.handle.summary()) && !*self.announced.borrow() {
+        if self.handle.summary().has_one_voter() && !*self.announced.borrow() {
             return Verdict::Wait {
                 reason: "the only voter is still starting, and may have moved".to_owned(),
             };

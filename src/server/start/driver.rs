@@ -7,7 +7,7 @@ use super::force_new_cluster::Order;
 use super::member::RecoveredMember;
 use super::record::StoredRecord;
 use super::restore::Backup;
-use super::{join, lone};
+use super::{changes, join, lone};
 use crate::discovery;
 use crate::fleet::KeyOwner;
 use crate::fleet::start::{
@@ -18,7 +18,7 @@ use crate::member::ids;
 use crate::replica::{HealingSettings, START_RECORD_VERSION};
 use crate::server::StartError;
 use crate::server::config::Config;
-use crate::server::fleet::{copies, description};
+use crate::server::fleet::copies;
 use crate::server::tls::TlsPorts;
 use crate::storage::{self, DataDir, Owner, StorageError};
 use crate::system::supervisor;
@@ -178,14 +178,14 @@ impl Start {
         let summary = handle.summary();
         let own = summary.members.get(&handle.status().id);
         let peer_urls = own.map_or(&present, |own| &own.peer_urls).clone();
-        let mut entry = Entry { peer_urls, has_one_voter: description::has_one_voter(&summary) };
+        let mut entry = Entry { peer_urls, has_one_voter: summary.has_one_voter() };
         loop {
             self.facts.answers.entry = Some(entry.clone());
             if !matches!(self.next(), Ok(Action::Move)) {
                 return;
             }
             self.facts.answers.has_proposed_move = true;
-            if description::propose_move(handle, &entry.peer_urls, &present).await {
+            if changes::propose_move(handle, &entry.peer_urls, &present).await {
                 entry.peer_urls.clone_from(&present);
             }
         }
@@ -194,7 +194,7 @@ impl Start {
     /// Does what needs no haste. Returns when the upgrade is finished.
     pub(in crate::server) async fn finish(mut self, handle: &Handle) {
         while let Ok(Action::Resize(size)) = self.next() {
-            description::resize(handle, size, self.first_healing_settings()).await;
+            changes::resize(handle, size, self.first_healing_settings()).await;
             self.facts.answers.has_size = true;
         }
         if !self.stored.has_old_notes {
@@ -276,12 +276,11 @@ impl Start {
                 (answers.is_list_taken, work.unanswered) = (Some(work.obstacle.is_some()), Some(urls));
             }
             Action::Seek | Action::Join => {
-                let found = match &mut work.backup {
-                    Some(backup) => backup.seek(config, work.search, key, action == Action::Join).await,
-                    None => {
-                        let search = work.search.expect("only a restore has no ports");
-                        bootstrap::find_place(config, search, key).await.map(Some)
-                    }
+                let found = if let Some(backup) = &mut work.backup {
+                    backup.seek(config, work.search, key, action == Action::Join).await
+                } else {
+                    let search = work.search.expect("only a restore has no ports");
+                    bootstrap::find_place(config, search, key).await.map(Some)
                 };
                 answers.found = Some(match found {
                     Err(StartError::Replaced { id }) if key.is_some_and(|key| key.fingerprint == id) => {

@@ -2,6 +2,7 @@
 
 pub(super) mod advertised;
 pub(crate) mod bootstrap;
+mod changes;
 mod dns;
 pub(super) mod driver;
 pub(super) mod failed_disk;
@@ -20,6 +21,7 @@ pub(super) mod ports;
 pub(super) mod quota;
 pub(super) mod record;
 pub(crate) mod restore;
+pub(crate) mod restore_command;
 mod resume;
 pub(crate) mod saved_data;
 pub(super) mod strangers;

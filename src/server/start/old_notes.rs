@@ -1,7 +1,6 @@
 //! Converts between a [`Record`] and the nine notes in which 0.10.0 and earlier releases store the same facts.
 
 use super::bootstrap::first_key;
-use super::record::Note;
 use crate::fleet::start::{FirstKey, Origin, Past, Record};
 use crate::storage::{DataDir, StorageError};
 use serde::Serialize;
@@ -37,6 +36,9 @@ const NAMES: [&str; 9] = [
     PEER_URLS,
     BOOTSTRAP_SETTINGS,
 ];
+
+/// The content of a note, or `None` if it does not exist.
+pub(super) type Note = Result<Option<Vec<u8>>, StorageError>;
 
 /// The content of each note that exists.
 #[derive(Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! written as `start-next`, which counts from that moment, and gets its final name after those notes. So if they differ
 //! from `start`, the older release has run since, and they are newer.
 
-use super::old_notes::OldNotes;
+use super::old_notes::{Note, OldNotes};
 use crate::fleet::start::Record;
 use crate::storage::{DataDir, StorageError, UnlockedNote};
 use serde::{Deserialize, Serialize};
@@ -12,9 +12,6 @@ use std::path::Path;
 
 const NOTE: &str = "start";
 const NEXT_NOTE: &str = "start-next";
-
-/// The content of a note, or `None` if it does not exist.
-pub(super) type Note = Result<Option<Vec<u8>>, StorageError>;
 
 /// The content of the note `start`, as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

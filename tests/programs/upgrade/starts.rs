@@ -13,7 +13,6 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// No member answers there.
@@ -165,8 +164,10 @@ fn record() {
             machine.entry()["id"].as_str().unwrap()
         ));
         drop(process);
-        let (_process, began) = (machine.spawn("moving", 12712, ""), Instant::now());
-        while !is_moving() && began.elapsed() < Duration::from_secs(5) {}
+        let mut process = machine.spawn("moving", 12712, "");
+        let has_moved =
+            || fs::read_to_string(dir.path().join("log")).is_ok_and(|log| log.contains("has moved"));
+        while process.is_running() && !is_moving() && !has_moved() {}
     }
 
     let process = machine.spawn("seeking", 12711, &new_token(&service, 3));

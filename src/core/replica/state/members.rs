@@ -2,7 +2,6 @@
 
 use crate::proto::command::{Description, HealingReason, HealingSettings, Newcomer, Presence};
 use crate::proto::state::StandbyKind;
-use crate::replica::state::healing::Healing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -180,15 +179,15 @@ pub enum MemberChange {
 impl MemberChange {
     /// Returns the changes for an operator's settings of self-healing. Each one must be applied before the next is sent.
     ///
-    /// The member `id` knows the `current` settings, and would give the `first` ones to a cluster that has none.
+    /// The member `id` would give the `first` settings to a cluster that is not configured yet.
     /// These go first, because they have no effect once an operator has changed any setting.
     pub fn configure(
         id: u64,
         settings: HealingSettings,
-        current: Option<Healing>,
+        is_configured: bool,
         first: Option<HealingSettings>,
     ) -> impl Iterator<Item = Self> {
-        let first = first.filter(|_| current.is_none());
+        let first = first.filter(|_| !is_configured);
         let first = first.map(|settings| Self::Configure { id, settings, only_if_unset: true });
         first.into_iter().chain([Self::Configure { id, settings, only_if_unset: false }])
     }

@@ -70,7 +70,7 @@ fn an_early_change_of_the_size_leaves_self_healing_as_the_initial_members_want_i
         if let Some(settings) = earlier {
             net.change(2, MemberChange::Configure { id: 2, settings, only_if_unset: false }).unwrap();
         }
-        for change in MemberChange::configure(1, size, None, first) {
+        for change in MemberChange::configure(1, size, false, first) {
             net.change(1, change).unwrap();
         }
         let healing = net.members[&1].state().healing.unwrap();

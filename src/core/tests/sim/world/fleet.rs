@@ -148,7 +148,8 @@ impl World {
                 };
                 self.fleet.has_changed_settings = true;
                 let (current, first) = (self.state_of(at).healing, self.first_settings());
-                let changes = MemberChange::configure(at as u64 + 1, settings, current, Some(first));
+                let changes =
+                    MemberChange::configure(at as u64 + 1, settings, current.is_some(), Some(first));
                 return self.request_in_turn(at, changes.collect());
             }
             kind => {
