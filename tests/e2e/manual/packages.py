@@ -196,7 +196,8 @@ def completely(ctx):
     names += ("start/etcd_swap.py", "support/lookups.py")
     source = "".join((pathlib.Path(__file__).parents[1] / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust, and the check `documented-clients` runs those of Python.
-    manual = re.sub(r"^```(?:rust|python)\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
+    # `tests/run guest` runs the block that needs a feature of tokio, which rustdoc must ignore.
+    manual = re.sub(r"^```(?:rust|rust,ignore|python)\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)
     for section in re.split(r"^(?=#+ )", manual, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")
         if f'blocks("{heading}")' in source:
