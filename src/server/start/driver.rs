@@ -17,7 +17,7 @@ use crate::member::handle::Handle;
 use crate::member::ids;
 use crate::replica::{HealingSettings, START_RECORD_VERSION};
 use crate::server::StartError;
-use crate::server::config::Config;
+use crate::server::config::{Bootstrap, Config};
 use crate::server::fleet::copies;
 use crate::server::tls::TlsPorts;
 use crate::storage::{self, DataDir, Owner, StorageError};
@@ -333,9 +333,13 @@ impl Start {
 
 fn settings_of(config: &Config, force: Force) -> Settings {
     let service = config.discovery_service();
-    let others = if service.is_some() && !config.joins_listed_members() {
+    // As in etcd, settings that could not bootstrap a cluster do not stop a member with data. They count as a silent list.
+    let others = if matches!(config.bootstrap(), Ok(Bootstrap::Discovery { .. })) {
         Others::AtToken
-    } else if config.discovery_srv.is_some() || !join::other_listed_urls(config).is_empty() {
+    } else if service.is_some()
+        || config.discovery_srv.is_some()
+        || !join::other_listed_urls(config).is_empty()
+    {
         Others::Listed
     } else {
         Others::Nowhere
