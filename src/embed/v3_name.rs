@@ -55,7 +55,7 @@ impl V3Name<'_> {
         }
     }
 
-    /// Waits for the lock, and treats the marker of `--at-least` as `ctl lock` does. `ttl` is that of the v2 key.
+    /// Waits for the lock, and treats the marker of `--at-least` as `ctl lock` does. `ttl` is the v2 key's TTL.
     ///
     /// Returns `None` if the user may not take the lock.
     pub(crate) async fn lock(&self, ttl: Duration) -> Result<Option<Lock>, Error> {

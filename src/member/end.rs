@@ -29,7 +29,7 @@ pub enum StopCause {
     Superseded,
     /// [`Config::restore`](crate::Config::restore()) is set, but the member belongs to a cluster that began empty, and still is.
     NotRestored,
-    /// The member of a [`ServerHandle`](crate::ServerHandle) could not start. The text is that of the
+    /// The member of a [`ServerHandle`](crate::ServerHandle) could not start. The message comes from its
     /// [`StartError`](crate::StartError).
     NotStarted,
 }

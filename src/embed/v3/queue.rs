@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 /// A watch ends after this time, because its member may be frozen or cut off.
 const WATCH_TIME: Duration = Duration::from_secs(5);
 
-/// A read that has found only keys of other queues is repeated for this many times as many.
+/// If a read finds only keys of other queues, the next read multiplies its limit by this factor.
 const LIMIT_FACTOR: i64 = 16;
 
 pub(in crate::embed) struct Queue {

@@ -120,7 +120,7 @@ pub(in crate::server) struct Backup {
     content: Content,
 }
 
-/// Who has asked for a restore.
+/// The command or setting that requests a restore.
 enum Cause {
     /// `quorate restore`.
     Command,

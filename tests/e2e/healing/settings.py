@@ -107,7 +107,7 @@ def settings(ctx):
 
 @check("healing-settings-during-the-bootstrap", timeout=300)
 def early_settings(ctx):
-    """A script changes one setting as soon as it can. The others must be those of the initial members."""
+    """A script changes one setting as soon as it can. The other settings must keep the initial members' values."""
     for _ in range(3):
         fleet = Fleet(ctx, size=1)
         machine = fleet.create().start()

@@ -15,7 +15,7 @@ use crate::replica::{HealingSettings, LogPosition, MemberChange, MemberInfo};
 /// The hash of the settings with the token.
 const WITH_TOKEN: u64 = 1;
 
-/// All restored machines have this ID. Those of the product differ, but the token must not depend on that.
+/// All restored machines have this ID. Real restores get different IDs, but the key alone must decide who has the token.
 pub(super) const RESTORED_ID: u64 = 500;
 
 pub(super) fn first_key(fingerprint: u64, owner: Option<KeyOwner>) -> FirstKey {
