@@ -96,6 +96,9 @@ pub struct Report {
     pub abstains: bool,
     #[prost(message, optional, tag = "12")]
     pub recoveries: ::core::option::Option<Recoveries>,
+    /// The member's present term. 0.10.0 leaves it out.
+    #[prost(uint64, tag = "13")]
+    pub term: u64,
 }
 /// What a member remembers about recoveries; see `replica::participation::recovery`. The format is durable, because
 /// the member also saves it as a note.

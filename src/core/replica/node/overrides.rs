@@ -28,6 +28,18 @@ impl RaftNode {
         }
     }
 
+    /// Makes sure that this member casts no new vote up to this term, in which it may have voted before a restore.
+    pub(crate) fn give_up_votes_until(&mut self, term: u64) {
+        let raft = &mut self.raw.raft;
+        if raft.term < term {
+            raft.become_follower(term, INVALID_ID);
+        }
+        if raft.term == term && raft.vote == INVALID_ID {
+            assert_ne!(raft.state, StateRole::Candidate, "no election counts this vote");
+            raft.vote = raft.id;
+        }
+    }
+
     /// `raft` asserts that `ticks` is between one and two election timeouts.
     pub(crate) fn set_election_timeout(&mut self, ticks: usize) {
         self.raw.raft.set_randomized_election_timeout(ticks);

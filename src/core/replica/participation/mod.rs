@@ -98,6 +98,8 @@ pub(crate) struct Participant {
     has_lost_entries: bool,
     /// The end of the longest log, if all other members answered the last survey.
     longest_log: Option<LogPosition>,
+    /// The highest term in the first survey that all other members have answered since the start.
+    first_highest_term: Option<u64>,
 }
 
 impl Participant {

@@ -34,6 +34,9 @@
 //! member votes for a candidate whose log is at least as up to date as all the reported logs. It
 //! may also be that candidate itself.
 //!
+//! The member has lost its votes too, so it votes only in terms above the reported ones. A candidate
+//! stores its term before it asks for votes, and so do the voters of a term that this member has won.
+//!
 //! # Limits
 //!
 //! - A member that is rolled back to a time when it was the only voter does not know the others,
@@ -51,6 +54,7 @@ use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
+use crate::replica::peers::validate::highest_valid_term;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
@@ -96,11 +100,17 @@ impl Participant {
     }
 
     /// Whether this member may vote for the sender of this request.
-    pub(crate) fn may_vote_for(&mut self, node: &RaftNode, effects: &mut Effects, request: &Message) -> bool {
+    pub(crate) fn may_vote_for(
+        &mut self,
+        node: &mut RaftNode,
+        effects: &mut Effects,
+        request: &Message,
+    ) -> bool {
         if !self.may_vote(node) {
             return false;
         }
         self.check_acknowledged(node, effects, borrowed::acknowledged(request));
+        self.skip_forgotten_votes(node);
         if !self.has_looked_for_recovery(node, request.from) {
             return false;
         }
@@ -111,14 +121,33 @@ impl Participant {
         self.accepts_log(log_end) && !(node.applied() == 0 && log_end == LogPosition::FOUNDING)
     }
 
-    /// Records the longest reported log if all other members have answered. These include the members
-    /// that joined after the copy was made: one of them may be the only one with the lost entries.
-    pub(super) fn update_longest_log(&mut self, node: &RaftNode, reports: &BTreeMap<u64, &Report>) {
+    /// Records the longest log and the highest term if all other members have answered. These include the
+    /// members that joined after the copy was made: one of them may be the only one with the lost entries.
+    pub(super) fn compare_with_all(&mut self, node: &mut RaftNode, reports: &BTreeMap<u64, &Report>) {
         let ends = reports.values().map(|report| (report.last_term, report.last_index));
         let longest = ends.max().map(|(term, index)| LogPosition { index, term });
         let mut members = node.state().members.keys().chain(self.introductions.members().keys());
         let is_complete = members.all(|id| *id == node.id() || reports.contains_key(id));
         self.longest_log = if is_complete { longest } else { None };
+
+        // A later survey may show the term of a running election, which needs the vote of this member.
+        if is_complete && self.first_highest_term.is_none() {
+            let own_history = reports.iter().filter(|(from, _)| !self.has_conflict(**from));
+            let terms = own_history.map(|(_, report)| report.term.max(report.last_term));
+            self.first_highest_term = terms.filter(|term| *term <= highest_valid_term(node)).max();
+        }
+        // A campaign casts a vote too.
+        if self.may_lead(node) {
+            self.skip_forgotten_votes(node);
+        }
+    }
+
+    /// `raft` then rejects a candidate of an earlier term, which learns of the present one. If this
+    /// member only ignored such requests, the candidate would repeat them for ever.
+    fn skip_forgotten_votes(&self, node: &mut RaftNode) {
+        if let Some(term) = self.first_highest_term.filter(|_| self.has_lost_entries) {
+            node.give_up_votes_until(term);
+        }
     }
 
     /// Compares the leader's status with the log of this member. `on_disk` is the last index on its disk,

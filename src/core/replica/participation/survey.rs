@@ -25,6 +25,7 @@ impl Participant {
             participates: !is_own_removal_committed && self.is_credible(),
             last_index: log_end.index,
             last_term: log_end.term,
+            term: node.raft().term,
             committed: self
                 .history
                 .positions()
@@ -75,7 +76,7 @@ impl Participant {
         let mut listed = reports.clone();
         listed.retain(|from, _| node.is_member(*from));
         effects.publish |= self.introductions.update(node, &listed);
-        self.update_longest_log(node, reports);
+        self.compare_with_all(node, reports);
 
         let answers = self.opinions(node, &listed);
         let problems: Vec<_> = answers.iter().map(|(_, problem)| *problem).collect();

@@ -100,8 +100,11 @@ pub(crate) fn is_valid_snapshot(node: &RaftNode, message: &Message) -> bool {
 /// Whether the term of a message is valid. `raft` treats messages without a term as local ones,
 /// and does not check them.
 fn is_valid_term(node: &RaftNode, message: &Message) -> bool {
-    let highest = TERM_MAX.min(node.raft().term.saturating_add(TERMS_AHEAD_MAX));
-    (1..=highest).contains(&message.term)
+    (1..=highest_valid_term(node)).contains(&message.term)
+}
+
+pub(crate) fn highest_valid_term(node: &RaftNode) -> u64 {
+    TERM_MAX.min(node.raft().term.saturating_add(TERMS_AHEAD_MAX))
 }
 
 /// Whether the entries are contiguous, also with the entry before the first one. Only the position

@@ -101,11 +101,11 @@ impl Replica {
 
             // Elections.
             MessageType::MsgRequestPreVote => {
-                self.participant.may_vote_for(&self.node, &mut self.effects, message)
+                self.participant.may_vote_for(&mut self.node, &mut self.effects, message)
                     && self.elections.failover().settle_turn(&mut self.node, now, message)
             }
             MessageType::MsgRequestVote => {
-                self.participant.may_vote_for(&self.node, &mut self.effects, message)
+                self.participant.may_vote_for(&mut self.node, &mut self.effects, message)
             }
             MessageType::MsgRequestVoteResponse if self.node.raft().state == StateRole::Candidate => {
                 self.ttl.early_ack_note().on_vote(message);

@@ -142,7 +142,11 @@ impl Replica {
         }
 
         let is_removed = self.membership.is_own_removal_committed();
+        let term = self.node.raft().term;
         let verdict = self.participant.judge(&mut self.node, &mut self.effects, now, &reports, is_removed);
+        if self.node.raft().term != term {
+            self.update_status(now);
+        }
         self.obey(now, verdict);
     }
 

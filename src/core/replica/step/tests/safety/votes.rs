@@ -1,6 +1,7 @@
 //! Votes and elections.
 
 use super::*;
+use crate::proto::peer::Report;
 
 fn has_vote(sent: &[Outgoing]) -> bool {
     messages(sent, MessageType::MsgRequestVoteResponse).any(|answer| !answer.reject)
@@ -60,6 +61,55 @@ fn a_restored_member_does_not_vote_twice_in_a_term() {
     close_port(&mut net, restored, leader);
     assert!(!gets_vote(&mut net, rival, restored));
     assert!(gets_vote(&mut net, leader, restored));
+}
+
+/// Only member 2 knows of term 9, because it has voted for member 1. That member has no entry of the term.
+fn with_forgotten_victory(reported_term: u64) -> Net {
+    let mut net = Net::founded(1..=3);
+    net.silent.extend(1..=3);
+    for id in 1..=3 {
+        let mut disk = Recovered { lost_entries: id == 1, ..copy(&net, id) };
+        if id == 2 {
+            (disk.hard_state.term, disk.hard_state.vote) = (9, 1);
+        }
+        net.restart(id, disk);
+    }
+    let reports =
+        vec![(2, Report { term: reported_term, ..net.members[&2].report() }), (3, net.members[&3].report())];
+    net.step(1, Input::Reports { reports, complete: true });
+    net
+}
+
+fn gets_vote_in(net: &mut Net, term: u64) -> bool {
+    let (msg_type, log_term) = (MessageType::MsgRequestVote, net.members[&3].node.raft().term);
+    let request = Message { msg_type, from: 3, to: 1, term, index: 99, log_term, ..Message::default() };
+    has_vote(&intercept(net, 1, 3, |net| deliver_message(net, request)))
+}
+
+#[test]
+fn a_restored_member_does_not_vote_in_a_term_that_it_has_won() {
+    let mut net = with_forgotten_victory(9);
+    assert_eq!([1, 2].map(|id| net.members[&id].report().term), [9, 9]);
+    assert_eq!([8, 9, 10].map(|term| gets_vote_in(&mut net, term)), [false, false, true]);
+}
+
+#[test]
+fn a_candidate_learns_the_term_that_a_restored_member_has_skipped() {
+    let mut net = with_forgotten_victory(9);
+    let reports = [2, 3].map(|id| (id, net.members[&id].report())).to_vec();
+    net.cut.insert(2);
+    net.silent.clear();
+    for _ in 0..60 {
+        net.step(1, Input::Reports { reports: reports.clone(), complete: true });
+        net.step(3, Input::Tick);
+    }
+    assert_eq!((net.leader(), net.members[&3].status().term), (3, 10));
+}
+
+#[test]
+fn a_restored_member_ignores_an_impossible_term() {
+    let net = with_forgotten_victory(u64::MAX);
+    assert_eq!(net.members[&1].report().term, net.members[&3].report().term);
 }
 
 #[test]
