@@ -19,7 +19,7 @@
 pub(crate) mod healing;
 pub(crate) mod propose;
 mod removals;
-mod roll_call;
+pub(crate) mod roll_call;
 
 use crate::proto::command::ChangeKind;
 use crate::replica::fatal::FatalError;

@@ -10,6 +10,16 @@ use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeSet;
 
+/// Tells the context of a roll call from that of a read.
+const CONTEXT_PREFIX: &str = "roll call ";
+
+/// Lets a heartbeat get an ordinary answer. A member that would not vote must not count for the quorum after a change.
+pub(crate) fn stay_absent(heartbeat: &mut Message) {
+    if heartbeat.context.starts_with(CONTEXT_PREFIX.as_bytes()) {
+        heartbeat.context.clear();
+    }
+}
+
 /// The change for which the leader calls the roll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
@@ -47,7 +57,7 @@ impl RollCalls {
         self.current.take_if(|call| call.subject != subject);
         let call = self.current.get_or_insert_with(|| {
             self.count += 1;
-            let context = format!("roll call {} of term {}", self.count, raft.term).into();
+            let context = format!("{CONTEXT_PREFIX}{} of term {}", self.count, raft.term).into();
             RollCall {
                 subject,
                 context,

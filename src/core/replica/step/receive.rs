@@ -4,6 +4,7 @@ use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::borrowed;
 use crate::replica::elections;
+use crate::replica::membership::roll_call;
 use crate::replica::peers::validate::is_valid_message;
 use crate::replica::replication;
 use crate::replica::requests::read_index;
@@ -91,6 +92,10 @@ impl Replica {
                 .leader
                 .as_mut()
                 .is_none_or(|leader| leader.replication().on_append_response(&mut self.node, message)),
+            MessageType::MsgHeartbeat if self.participant.has_lost_entries() => {
+                roll_call::stay_absent(message);
+                true
+            }
             MessageType::MsgHeartbeatResponse => {
                 if let Some(leader) = &mut self.leader {
                     leader.changes().on_heartbeat_response(message);

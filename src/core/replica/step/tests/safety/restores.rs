@@ -111,3 +111,17 @@ fn a_heartbeat_shows_lost_entries_only_if_the_present_leader_commits_an_unknown_
         );
     }
 }
+
+#[test]
+fn a_member_that_abstains_does_not_count_in_a_roll_call() {
+    for lost_entries in [false, true] {
+        let (mut net, leader, [restored, other]) = three_voters();
+        let removal = Input::Change { token: Token(4), change: MemberChange::Remove { id: other } };
+        let sent = intercept(&mut net, leader, restored, |net| net.step(leader, removal));
+        let question = messages(&sent, MessageType::MsgHeartbeat).next().unwrap();
+        net.restart(restored, Recovered { lost_entries, ..copy(&net, restored) });
+        let sent = intercept(&mut net, restored, leader, |net| deliver_message(net, question.clone()));
+        let answer = messages(&sent, MessageType::MsgHeartbeatResponse).next().unwrap();
+        assert_eq!(answer.context != question.context, lost_entries);
+    }
+}
