@@ -18,7 +18,7 @@ const PREFIX_BYTES_MAX: usize = 128;
 pub(super) struct Location(pub u16, pub u8, pub u8);
 
 /// What an event means for the number of keys in a range.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Effect {
     /// 1 if the key was created, -1 if it was deleted, and otherwise 0.
     pub growth: i8,
@@ -36,7 +36,8 @@ pub(super) struct BlockIndex {
     /// For each position of `by_key` and for its end: the growth by the events before it, without hidden keys.
     growth_before: Box<[i16]>,
     has_hidden: bool,
-    /// Revisions with too many events for a [`Location`]. Sorting them again would take long.
+    /// Revisions with too many events for a [`Location`]. Sorting them again would take long. A v2 history
+    /// lists the removals of directories here.
     pub(super) large: Box<[u16]>,
 }
 

@@ -8,9 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Number of events in the history that a watcher searches before it yields to other tasks.
-const SCAN_EVENTS: usize = 2_000;
-
 /// How long a watcher waits before it reads the history again, if the driver is overloaded.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(10);
 
@@ -78,25 +75,22 @@ impl Watch {
 
     fn scan(&mut self, view: &View) -> Scan {
         let history = view.store.history();
-        let last = view.store.index();
-        if self.next > last {
+        if self.next > view.store.index() {
             return Scan::CaughtUp;
         }
         if self.next < history.first_index() {
             return Scan::Cleared;
         }
-        let mut scanned = 0;
-        for event in history.iter_from(self.next).take(SCAN_EVENTS) {
-            scanned += 1;
-            self.next = event.index + 1;
-            if self.matches(event) {
-                return Scan::Found(watch_event(event, self.clock));
+        match history.search(&self.key, self.recursive, self.next, |event| self.sees(event)) {
+            Ok(event) => {
+                self.next = event.index + 1;
+                Scan::Found(watch_event(event, self.clock))
+            }
+            Err(next) => {
+                self.next = next;
+                Scan::Nothing
             }
         }
-        if scanned < SCAN_EVENTS {
-            self.next = last + 1;
-        }
-        Scan::Nothing
     }
 
     /// Reads a part of the published history.
@@ -149,9 +143,8 @@ impl Watch {
     }
 
     /// As in etcd, a watch returns events of hidden keys only if they are older than the watch.
-    fn matches(&self, event: &Event) -> bool {
-        let past = event.index <= self.registered_index;
-        event.matches(&self.key, self.recursive) && (past || !event.node.path().hidden_below(&self.key))
+    fn sees(&self, event: &Event) -> bool {
+        event.index <= self.registered_index || !event.node.path().hidden_below(&self.key)
     }
 
     fn found(&mut self, event: Arc<WatchEvent>) -> WatchItem {

@@ -117,6 +117,33 @@ fn a_scan_returns_the_first_matching_event() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    /// Most events are those of other keys, so that the searches use the indexes of the blocks.
+    #[test]
+    fn a_long_history_gives_a_watcher_the_same_events_as_a_filter(
+        steps in prop::collection::vec((any_command(), 0..120usize, 0..3u64), 40..200),
+        limit in 900..7_000usize,
+        watchers in prop::collection::vec((any_key(), any::<bool>()), 8),
+    ) {
+        let mut store = Store::new(HistoryLimits { events: limit, ..LIMITS });
+        for (number, (command, others, gap)) in steps.iter().enumerate() {
+            _ = store.apply(ClusterTime(0), command);
+            store.advance_to(store.index() + gap);
+            for other in 0..*others {
+                ok(&mut store, &set(["/a0", "/a-", "/c/a"][other % 3], ""));
+            }
+            // Later searches use the indexes that these have created.
+            let (history, (watched, recursive)) = (store.history(), &watchers[number % watchers.len()]);
+            let filtered = history.iter_from(0).filter(|event| event.matches(watched, *recursive));
+            let scan = |since| history.scan(watched, *recursive, since).unwrap().map(|event| event.index);
+            let scanned = std::iter::successors(scan(history.first_index()), |last| scan(last + 1));
+            prop_assert!(scanned.eq(filtered.map(|event| event.index)), "{watched} {recursive}");
+        }
+    }
+}
+
+proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]

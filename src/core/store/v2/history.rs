@@ -12,8 +12,17 @@
 
 use crate::store::event::Event;
 use crate::store::key::Key;
+use crate::store::key_range::KeyRange;
+use crate::store::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Location};
 use imbl::Vector;
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
+
+/// A search reads this many events before it uses an index. A watcher of a busy key then needs none.
+const NEAR_EVENTS: usize = 16;
+
+/// Maximum number of blocks in one search. It bounds the time of a call.
+const BLOCKS_PER_SEARCH: usize = 4;
 
 /// Limits of the event history. The oldest events are dropped when either limit is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +42,10 @@ pub struct HistoryLimits {
 pub struct EventHistory {
     limits: HistoryLimits,
     events: Vector<Arc<Event>>,
+    /// One for each [`BLOCK_EVENTS`] events. The first search of a block creates its index.
+    blocks: Arc<VecDeque<Arc<OnceLock<BlockIndex>>>>,
+    /// The number of events before the first block. They remain of a block whose first events were dropped.
+    loose: usize,
     bytes: usize,
     first_index: u64,
     last_index: u64,
@@ -42,7 +55,15 @@ impl EventHistory {
     /// An empty history whose first event will have at least the index `first_index`.
     pub(in crate::store) fn new(limits: HistoryLimits, first_index: u64) -> Self {
         let last_index = first_index.saturating_sub(1);
-        Self { limits, events: Vector::new(), bytes: 0, first_index, last_index }
+        Self {
+            limits,
+            events: Vector::new(),
+            blocks: Arc::default(),
+            loose: 0,
+            bytes: 0,
+            first_index,
+            last_index,
+        }
     }
 
     /// Appends the next event and drops old ones beyond the limits.
@@ -51,10 +72,18 @@ impl EventHistory {
         self.last_index = event.index;
         self.bytes += event.bytes();
         self.events.push_back(event);
+        if self.events.len() == self.loose + (self.blocks.len() + 1) * BLOCK_EVENTS {
+            Arc::make_mut(&mut self.blocks).push_back(Arc::default());
+        }
         while self.events.len() > self.limits.events || self.bytes > self.limits.bytes {
             let Some(oldest) = self.events.pop_front() else { break };
             self.bytes = self.bytes.strict_sub(oldest.bytes());
             self.first_index = oldest.index.strict_add(1);
+            if self.loose == 0 && !self.blocks.is_empty() {
+                Arc::make_mut(&mut self.blocks).pop_front();
+                self.loose = BLOCK_EVENTS;
+            }
+            self.loose = self.loose.saturating_sub(1);
         }
     }
 
@@ -123,9 +152,16 @@ impl EventHistory {
     /// The events from `index` to the last one. Starts with the oldest event if the event at
     /// `index` is no longer kept.
     pub fn iter_from(&self, index: u64) -> impl Iterator<Item = &Arc<Event>> {
-        let found = self.events.binary_search_by_key(&index, |event| event.index);
-        let skipped = found.unwrap_or_else(|next| next);
-        self.events.focus().narrow(skipped..).into_iter()
+        self.between(self.position(index), self.len())
+    }
+
+    /// The position of the first event at or after an index.
+    fn position(&self, index: u64) -> usize {
+        self.events.binary_search_by_key(&index, |event| event.index).unwrap_or_else(|next| next)
+    }
+
+    fn between(&self, first: usize, end: usize) -> impl Iterator<Item = &Arc<Event>> {
+        self.events.focus().narrow(first..end).into_iter()
     }
 
     /// Returns the first event at or after the index `since` that matches a watcher of `key`; see
@@ -144,6 +180,76 @@ impl EventHistory {
         if since < self.first_index() {
             return Err(self.first_index());
         }
-        Ok(self.iter_from(since).find(|event| event.matches(key, recursive)).cloned())
+        let mut next = since;
+        while next <= self.last_index {
+            match self.search(key, recursive, next, |_| true) {
+                Ok(event) => return Ok(Some(Arc::clone(event))),
+                Err(later) => next = later,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::scan`], but searches only a part of the history, and skips events that are not wanted.
+    ///
+    /// # Errors
+    ///
+    /// This part has no such event. The error is the first index that was not searched.
+    pub fn search(
+        &self,
+        key: &Key,
+        recursive: bool,
+        since: u64,
+        is_wanted: impl Fn(&Event) -> bool,
+    ) -> Result<&Arc<Event>, u64> {
+        let matches = |event: &&Arc<Event>| event.matches(key, recursive) && is_wanted(event);
+        let start = self.position(since);
+        let mut next = self.len().min(start + NEAR_EVENTS);
+        if let Some(event) = self.between(start, next).find(matches) {
+            return Ok(event);
+        }
+
+        // `0` is the byte after `/`.
+        let range_end = if recursive { [key.stem(), b"0"].concat() } else { Vec::new() };
+        let keys = KeyRange::new(key.to_bytes(), range_end.into());
+        for _ in 0..BLOCKS_PER_SEARCH {
+            let (block, end) = self.block_at(next);
+            let found = if let Some((first, index)) = block {
+                let offsets = index.find(&keys, |at| self.events[first + usize::from(at.0)].node.key());
+                let positions = offsets.into_iter().map(|offset| first + usize::from(offset));
+                positions.filter(|at| *at >= next).map(|at| &self.events[at]).find(matches)
+            } else {
+                self.between(next, end).find(matches)
+            };
+            if let Some(event) = found {
+                return Ok(event);
+            }
+            next = end;
+        }
+        Err(self.events.get(next).map_or(self.last_index.strict_add(1), |event| event.index))
+    }
+
+    /// The first position and the index of the block that contains a position, and the end of the block.
+    /// At both ends of the history there is no block; then the end is that of the events without one.
+    fn block_at(&self, position: usize) -> (Option<(usize, &BlockIndex)>, usize) {
+        let Some(number) = position.checked_sub(self.loose).map(|behind| behind / BLOCK_EVENTS) else {
+            return (None, self.loose);
+        };
+        let Some(index) = self.blocks.get(number) else { return (None, self.len()) };
+        let first = self.loose + number * BLOCK_EVENTS;
+        (Some((first, index.get_or_init(|| self.index_block(first)))), first + BLOCK_EVENTS)
+    }
+
+    /// The removal of a directory concerns other keys than its own, so each search of the block visits it.
+    fn index_block(&self, first: usize) -> BlockIndex {
+        let (mut locations, mut removed_dirs) = (Vec::new(), Vec::new());
+        for (event, offset) in self.between(first, first + BLOCK_EVENTS).zip(0..) {
+            if event.node.is_dir() && event.action.removes() {
+                removed_dirs.push(offset);
+            } else if !event.refresh {
+                locations.push((event.node.key(), Location(offset, 0, 0), Effect::default()));
+            }
+        }
+        BlockIndex::new(locations, removed_dirs)
     }
 }
