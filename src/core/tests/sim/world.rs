@@ -62,6 +62,7 @@ use quorate_core::store::HistoryLimits;
 use raft::eraftpb::MessageType;
 use rand::{RngExt as _, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub const TICK_MS: u64 = 100;
@@ -99,6 +100,8 @@ pub struct World {
     fleet: fleet::Fleet,
     newcomers: newcomers::Newcomers,
     votes: votes::Votes,
+    /// The terms in which a saturated leader has begun a hand-over.
+    busy_terms: BTreeSet<u64>,
     machines: machines::Machines,
     group_faults: group_faults::GroupFaults,
     /// The initial state of all founding members.
@@ -168,6 +171,7 @@ impl World {
             fleet: fleet::Fleet::default(),
             newcomers: newcomers::Newcomers::default(),
             votes: votes::Votes::default(),
+            busy_terms: BTreeSet::new(),
             machines: machines::Machines::default(),
             group_faults: group_faults::GroupFaults::default(),
             founding: state,

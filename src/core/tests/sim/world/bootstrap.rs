@@ -53,8 +53,12 @@ impl World {
     }
 
     fn check_founding(&self, at: usize, answer: &dyn Debug) {
-        let Some(replica) = &self.members[at].replica else { return };
-        let is_protected = !replica.state().foundings.is_empty() || self.options.black_box;
+        let member = &self.members[at];
+        let Some(replica) = &member.replica else { return };
+        // A follower with a mixed log may have an entry of another bootstrap in the place of its leader's founding.
+        let is_mixed = self.may_have_forked && member.disk.history.is_none() && member.arrival.is_none();
+        let has_missed_it = is_mixed && !replica.status().leads;
+        let is_protected = !replica.state().foundings.is_empty() || has_missed_it || self.options.black_box;
         assert!(is_protected, "another bootstrap could overwrite this write: {answer:?}");
     }
 }

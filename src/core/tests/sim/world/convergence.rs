@@ -7,10 +7,13 @@ use crate::member::Member;
 use quorate_core::replica::{Participation, Replica};
 use std::collections::BTreeSet;
 
+/// How long a new standby must answer before it gets the vote of a silent voter.
+const STABLE_AFTER_MS: u64 = 10_000;
+
 impl World {
     /// Returns how long the cluster took, in milliseconds.
     pub(super) fn wait_until_converged(&mut self) -> Result<u64, String> {
-        let (healed, ms) = (self.now, self.converge_ms_max());
+        let (healed, ms) = (self.now, self.converge_ms_max() + self.ms_for_further_successors());
         loop {
             self.step(self.now + TICK_MS);
             if self.may_have_forked && !self.is_settling {
@@ -29,6 +32,14 @@ impl World {
                 }
             }
         }
+    }
+
+    /// A full cluster replaces its dead voters one after the other, because each successor needs the place of the last one.
+    fn ms_for_further_successors(&self) -> u64 {
+        let Some(state) = self.newest_state() else { return 0 };
+        let is_full = state.healing.is_some_and(|healing| state.members.len() >= healing.members_max);
+        let dead = state.membership.voters.iter().filter(|id| self.operator.lost.contains(id)).count();
+        if is_full { STABLE_AFTER_MS * dead.saturating_sub(1) as u64 } else { 0 }
     }
 
     /// Returns the members that must reach the same state: those of the newest membership, without

@@ -33,8 +33,6 @@ const FIRST_TIMEOUT_MS: u64 = 5_000;
 /// A grant fails if the backlog is long for this time.
 const REQUEST_TIMEOUT_MS: u64 = 7_000;
 
-const BUSY_HAND_OVERS: &str = "hand-overs of a saturated leader";
-
 const STEP_MS: u64 = 50;
 const RECOVERY_MS: u64 = 60_000;
 
@@ -134,8 +132,10 @@ impl World {
     }
 
     pub(super) fn note_hand_over(&mut self, at: usize, reason: HandoverReason) {
-        let is_busy = reason == HandoverReason::RoundTrip && self.is_saturated(at, 3_000);
-        self.coverage.note_if(is_busy, BUSY_HAND_OVERS);
+        if reason == HandoverReason::RoundTrip && self.is_saturated(at, 3_000) {
+            self.coverage.note("hand-overs of a saturated leader");
+            self.busy_terms.insert(self.status_of(at).term);
+        }
     }
 
     /// Any four seeds in a row have both habits and both kinds of stalls.
@@ -227,20 +227,14 @@ impl World {
 
     /// Writes succeed within a second, and the leader stays.
     fn expect_calm(&mut self, fleet: &mut Fleet) {
-        let terms = self.terms();
+        let term = self.status_of(0).term;
         self.expect_quick_writes(fleet);
-        self.expect_same_leader(terms);
+        self.expect_same_leader(term);
     }
 
-    /// The present term, and the number of hand-overs of a saturated leader so far.
-    fn terms(&self) -> (u64, u64) {
-        (self.status_of(0).term, self.coverage.count(BUSY_HAND_OVERS))
-    }
-
-    fn expect_same_leader(&mut self, (term_before, hand_overs_before): (u64, u64)) {
-        let (term, hand_overs) = self.terms();
-        if term != term_before {
-            assert!(term - term_before <= hand_overs - hand_overs_before, "there was an election");
+    fn expect_same_leader(&mut self, term_before: u64) {
+        for ended in term_before..self.status_of(0).term {
+            assert!(self.busy_terms.contains(&ended), "an election has ended term {ended}");
             self.excuse(Excuse::BusyLeader);
         }
     }
@@ -271,7 +265,7 @@ impl World {
         for number in 0..FLOODERS {
             fleet.add(at, Habit::Floods, FLOOD_TTL_MS, self.now + number);
         }
-        let (begun, terms, mut most_waiting) = (self.now, self.terms(), 0);
+        let (begun, term, mut most_waiting) = (self.now, self.status_of(0).term, 0);
         while !fleet.has_all_leases() && self.now < begun + RECOVERY_MS {
             self.expect_quick_writes(fleet);
             most_waiting = most_waiting.max(self.backlog_of(at).waiting);
@@ -289,7 +283,7 @@ impl World {
             self.excuse_backlog(Excuse::LeasesRefused, "the member refuses new leases");
         }
         self.expect_quick_writes(fleet);
-        self.expect_same_leader(terms);
+        self.expect_same_leader(term);
     }
 
     /// The members have time for a second renewal of each lease. No client may give up.
