@@ -37,16 +37,25 @@ pub struct DiscoveryRequest {
 /// # Errors
 /// See [`DiscoveryError`]. Retrying does not help.
 pub async fn join(request: &DiscoveryRequest) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
-    found(request, None, || ()).await.map(|(_, members)| members)
+    found(request, None, || ()).await.map(|founders| founders.members)
 }
 
-/// Like [`join`], for a machine whose data directory may have a `stored_id`. Also returns the ID that it has got.
+/// The initial members at a token.
+#[derive(Debug)]
+pub(crate) struct Founders {
+    pub own_id: u64,
+    pub members: BTreeMap<u64, FoundMember>,
+    /// All of them have registered through the waiting room, which etcd does not use.
+    pub have_met: bool,
+}
+
+/// Like [`join`], for a machine whose data directory may have a `stored_id`.
 /// Calls `on_waiting` whenever the service has shown that this machine waits there.
 pub(crate) async fn found(
     request: &DiscoveryRequest,
     stored_id: Option<u64>,
     on_waiting: impl Fn(),
-) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+) -> Result<Founders, DiscoveryError> {
     join_with(request, stored_id, Timing::default(), on_waiting).await
 }
 
@@ -56,6 +65,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A machine in the waiting room reads it this many times in each poll interval. The bootstrap waits for that.
 const ROOM_POLLS: u32 = 4;
 
+/// The first pauses are shorter, because machines often start together. Each is twice as long as the last.
+const SHORT_PAUSES: u32 = 4;
+
 /// Each iteration reads the registrations and then decides the next step. A restarted member
 /// therefore continues at the right step.
 pub(super) async fn join_with(
@@ -63,12 +75,14 @@ pub(super) async fn join_with(
     stored_id: Option<u64>,
     timing: Timing,
     on_waiting: impl Fn(),
-) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+) -> Result<Founders, DiscoveryError> {
     let (name, value) = (request.name.clone(), registration_value(&request.name, &request.peer_urls));
     let mut founder = Founder { name, value, derived_id: request.member_id, stored_id, has_entered: false };
     let mut service = Registrar::new(&request.service, timing)?;
     let place = if matches!(request.service, DiscoveryService::V2 { .. }) { "URL" } else { "service" };
     let (mut logged, mut uses_room) = (None::<(usize, Instant)>, stored_id.is_some());
+    let mut short_pauses = (1..=SHORT_PAUSES).rev();
+    let mut pause = || timing.poll_interval / (ROOM_POLLS << short_pauses.next().unwrap_or(0));
     request.phase.send_replace("waiting for the discovery service".to_owned());
     loop {
         let (registry, index) = service.registry().await?;
@@ -81,7 +95,10 @@ pub(super) async fn join_with(
 
         match founder.next_step(&registry, room.as_ref(), service.takes_stored_ids())? {
             Step::Register(machines) => {
-                register(&mut service, url, machines, timing).await?;
+                if !register(&mut service, url, machines).await? {
+                    // Another machine was faster, or the response to an earlier request was lost. The next read shows which.
+                    sleep(pause()).await;
+                }
                 crash_point!("discover.registered");
             }
             Step::WriteRoom(room) => {
@@ -89,7 +106,7 @@ pub(super) async fn join_with(
                 let written = rooms.replace_room(&room, room_index.flatten()).await;
                 if unless_refused(written, &mut uses_room)? == Some(false) {
                     // Machines that start together would otherwise collide again.
-                    sleep((timing.poll_interval / ROOM_POLLS).mul_f64(rand::random())).await;
+                    sleep(pause().mul_f64(rand::random())).await;
                 }
             }
             Step::Wait { present, is_in_room } => {
@@ -104,26 +121,27 @@ pub(super) async fn join_with(
                     logged = Some((present, Instant::now()));
                 }
                 if is_in_room {
-                    sleep(timing.poll_interval / ROOM_POLLS).await;
+                    sleep(pause()).await;
                 } else {
                     service.wait_for_change(index).await;
                 }
             }
-            Step::Start(id, members) => {
+            Step::Start(own_id, members) => {
                 tracing::info!(%url, size, "discovery: the cluster is complete");
                 crash_point!("discover.found");
-                return Ok((id, members));
+                let have_met = room.is_some_and(|room| members.keys().all(|id| room.has_id(*id)));
+                return Ok(Founders { own_id, members, have_met });
             }
         }
     }
 }
 
+/// Returns whether it has created a registration.
 async fn register(
     service: &mut Registrar,
     url: &str,
     machines: Vec<(u64, String)>,
-    timing: Timing,
-) -> Result<(), DiscoveryError> {
+) -> Result<bool, DiscoveryError> {
     let mut has_created = false;
     for (id, value) in machines {
         if service.register(id, &value).await? {
@@ -131,11 +149,7 @@ async fn register(
             has_created = true;
         }
     }
-    if !has_created {
-        // Another machine was faster, or the response to an earlier request was lost. The next read shows which.
-        sleep(timing.poll_interval / ROOM_POLLS).await;
-    }
-    Ok(())
+    Ok(has_created)
 }
 
 /// A machine registers at once if it may not use the waiting room, for example for lack of a permission.

@@ -420,7 +420,7 @@ async fn temporary_failures_are_retried() {
     ];
     let (url, server) = scripted(script).await;
     let found = join_with(&request(url), None, fast(), || ()).await.unwrap();
-    assert_eq!(found.1, cluster(&[("b", &["http://b:1"]), ("c", &["http://c:1"])]));
+    assert_eq!(found.members, cluster(&[("b", &["http://b:1"]), ("c", &["http://c:1"])]));
     server.abort();
 }
 

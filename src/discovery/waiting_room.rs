@@ -90,6 +90,10 @@ impl Room {
         machines.map(|machine| (machine.id, machine.value.clone())).collect()
     }
 
+    pub(super) fn has_id(&self, id: u64) -> bool {
+        self.machines.iter().any(|machine| machine.id == id)
+    }
+
     /// Whether the room has this machine with its present name and URLs.
     pub(super) fn has(&self, local: LocalMember<'_>) -> bool {
         self.machines.iter().any(|machine| (machine.id, machine.value.as_str()) == (local.id, local.value))

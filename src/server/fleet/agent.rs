@@ -4,7 +4,7 @@ use super::client::JoinClient;
 use super::proof::ProofKey;
 use super::shared_machine::SharedMachine;
 use super::shared_route::SharedRoute;
-use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember};
+use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, Founders};
 use crate::fleet::{Action, Event, JoinRequest, NoAnswer, OwnState, Refusal, Verdict};
 use crate::member::handle::Handle;
 use crate::member::ids;
@@ -42,8 +42,8 @@ pub(super) enum Host<'a> {
 
 /// Why the machine leaves its role.
 pub(crate) enum Outcome {
-    /// It has this ID among these founders at the token.
-    Founders(u64, BTreeMap<u64, FoundMember>),
+    /// It is one of these founders at the token.
+    Founders(Founders),
     /// No cluster runs, so it founds that of its list or its backup.
     MayFound,
     Joined(Joined),
@@ -204,7 +204,7 @@ impl Agent {
                     Err(DiscoveryError::Full { .. }) if may_join_instead => {
                         self.pause(host, RETRY_INTERVAL).await
                     }
-                    founders => return Ok(founders.map(|(id, members)| Outcome::Founders(id, members))?),
+                    founders => return Ok(Outcome::Founders(founders?)),
                 },
                 Action::JoinThroughClientPort { cluster, urls, needs_certificate } => {
                     let may_try = !needs_certificate || self.config.client_tls.cert.is_some();
@@ -304,7 +304,7 @@ impl Agent {
         self.woke(host)
     }
 
-    async fn found(&self, host: Host<'_>) -> Result<(u64, BTreeMap<u64, FoundMember>), DiscoveryError> {
+    async fn found(&self, host: Host<'_>) -> Result<Founders, DiscoveryError> {
         let (Host::Starting { phase, stored_id, .. }, Some(service)) = (host, self.service.clone()) else {
             unreachable!("only a machine without data registers at a service")
         };

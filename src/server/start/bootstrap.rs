@@ -9,7 +9,7 @@ use super::force_new_cluster::{Order, force_damaged, force_new_cluster, had_flag
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, ignored_backup, join, saved_data};
-use crate::discovery::FoundMember;
+use crate::discovery::{FoundMember, Founders};
 use crate::fleet::start::{FirstKey, Origin};
 use crate::member::ids;
 use crate::proto::state::Record;
@@ -191,8 +191,10 @@ async fn seek_cluster(
 ) -> Result<NewMember, StartError> {
     let own_urls = config.own_peer_urls();
     let founder = match Box::pin(agent.seek(phase, key.fingerprint)).await? {
-        Outcome::Founders(member_id, members) => {
-            check_no_strangers(config, &own_urls, &members, tls).await?;
+        Outcome::Founders(Founders { own_id: member_id, members, have_met }) => {
+            if !have_met {
+                check_no_strangers(config, &own_urls, &members, tls).await?;
+            }
             // If the machine has moved since it registered, the identity has the URLs that the cluster lists.
             let peer_urls = members[&member_id].1.clone();
             let FoundingMember { identity, members } =
