@@ -44,6 +44,8 @@ pub(in crate::server) struct Checked {
     pub is_discarded: bool,
     /// No member answers at these peer URLs, but one may be down or cut off.
     pub unanswered: Option<Vec<String>>,
+    /// The service of the token has answered. The token then counts, even if it conflicts with other settings.
+    has_service: bool,
     answers: Answers,
 }
 
@@ -92,6 +94,9 @@ impl Start {
     ) -> Result<Self, StorageError> {
         let mut start = Self::new(config, force, StoredRecord::load(dir)?, Owner::of(&config.data_dir())?);
         (start.dir, start.facts.answers) = (Arc::downgrade(dir), checked.answers.clone());
+        if checked.has_service {
+            start.facts.settings.others = Others::AtToken;
+        }
         Ok(start)
     }
 
@@ -114,13 +119,19 @@ impl Start {
         }
 
         let dir = Arc::new(DataDir::open_with_wal(&data_dir, config.wal_dir.as_deref())?);
-        let mut start = Self::load(config, force, &dir, &Checked::default())?;
+        let has_service = match config.discovery_service() {
+            Some(service) if config.bootstrap().is_err() && !config.joins_listed_members() => {
+                discovery::read_token(&service, ids::cluster_id, config.audience).await.is_ok()
+            }
+            _ => false,
+        };
+        let mut start = Self::load(config, force, &dir, &Checked { has_service, ..Checked::default() })?;
         let mut work = Work { tls: Some(tls), ..Work::default() };
         let is_end = |action: &Action| matches!(action, Action::Open | Action::Discard);
         if start.facts.identity.is_none() || start.run(&dir, &mut work, is_end).await? == Action::Open {
             let Answers { content, is_list_taken, .. } = start.facts.answers;
             let answers = Answers { content, is_list_taken, ..Answers::default() };
-            return Ok(Checked { is_discarded: false, unanswered: work.unanswered, answers });
+            return Ok(Checked { is_discarded: false, unanswered: work.unanswered, has_service, answers });
         }
         config.bootstrap()?;
         drop(dir);
@@ -333,7 +344,8 @@ impl Start {
 
 fn settings_of(config: &Config, force: Force) -> Settings {
     let service = config.discovery_service();
-    // As in etcd, settings that could not bootstrap a cluster do not stop a member with data. They count as a silent list.
+    // As in etcd, settings that could not bootstrap a cluster do not stop a member with data. Until their service answers,
+    // they count as a silent list.
     let others = if matches!(config.bootstrap(), Ok(Bootstrap::Discovery { .. })) {
         Others::AtToken
     } else if service.is_some()

@@ -253,6 +253,10 @@ def restore_before_the_token(ctx):
     wait_for_log([first.start()], "has taken the unused discovery token")
     for machine in others:
         expect_stop(machine.start(), "belongs to another cluster")
+        # These settings could not bootstrap a cluster, but a member with data starts with them.
+        machine.argv.append("-initial-cluster-state=existing")
+        expect_stop(machine.start(), "belongs to another cluster")
+        machine.argv.pop()
 
     # The token stays its own, also after a start without it.
     fleet.wait_for_token([first])
