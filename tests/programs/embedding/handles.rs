@@ -6,8 +6,11 @@ use crate::support::process::free_port;
 use crate::support::wait::{eventually, wait_for};
 use futures_util::future::try_join_all;
 use quorate::v3::Keys;
-use quorate::{Config, Error, LeaveError, RecoverError, Server, ServerHandle, StartKind, StopCause};
+use quorate::{Config, Error, LeaveError, RecoverError, Server, ServerHandle, StartKind, StopCause, View};
 use std::path::Path;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinHandle, JoinSet};
 
 /// Three members with a list and a secret.
 fn listed(dir: &Path) -> [Config; 3] {
@@ -22,6 +25,20 @@ async fn spawn_ready(config: Config) -> ServerHandle {
     let member = Server::spawn(config);
     wait_for("readiness", member.ready()).await.unwrap();
     member
+}
+
+/// Passes connections from one port to another. Aborting the task closes the port and the connections.
+async fn relay(from: u16, to: u16) -> JoinHandle<()> {
+    let listener = TcpListener::bind(("127.0.0.1", from)).await.unwrap();
+    tokio::spawn(async move {
+        let mut connections = JoinSet::new();
+        while let Ok((mut caller, _)) = listener.accept().await {
+            connections.spawn(async move {
+                tokio::io::copy_bidirectional(&mut caller, &mut TcpStream::connect(("127.0.0.1", to)).await?)
+                    .await
+            });
+        }
+    })
 }
 
 #[tokio::test]
@@ -191,6 +208,43 @@ async fn clients_registrations_and_views_outlast_a_recovery_but_locks_and_watche
     wait_for("readiness", returned.ready()).await.unwrap();
     assert_eq!(returned.start_kind(), Some(StartKind::Joined));
     assert_eq!(eventually("a read", async || returned.client().get("/later").await).await.value, "written");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_registrations_and_views_continue_after_the_cluster_has_dropped_their_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let registry = start(config(dir.path())).await;
+    let token = registry.client().new_discovery_url(1).await.unwrap();
+    let replica = |name: &str, port| {
+        let config = Config::new(name, dir.path().join(name)).peer_url(("127.0.0.1", port));
+        config.without_client_port().discovery(&token).keep_voters(1, Duration::from_secs(3))
+    };
+    let voter = spawn_ready(replica("a", free_port())).await;
+    let (advertised, own) = (free_port(), free_port());
+    let link = relay(advertised, own).await;
+    let mut behind_link = replica("b", advertised);
+    behind_link.listen_peer_urls = vec![("127.0.0.1", own).into()];
+    let member = spawn_ready(behind_link).await;
+    let (others, v3) = (voter.client(), member.client().v3());
+    let calls = async {
+        tokio::try_join!(v3.register("/s/own", "", Duration::from_secs(3)), v3.follow(Keys::prefix("/s/")))
+    };
+    let (_registration, mut view) = wait_for("the calls", calls).await.unwrap();
+
+    link.abort();
+    let has_members = async |count| others.members().await.is_ok_and(|members| members.len() == count);
+    eventually("the drop", async || has_members(1).await).await;
+    eventually("the expiry", async || others.v3().get("/s/own").await == Ok(None)).await;
+    until(&mut view, View::is_stale).await;
+    eventually("a write", async || others.v3().put("/s/meanwhile", "").await).await;
+
+    let _link = relay(advertised, own).await;
+    eventually("the return", async || has_members(2).await).await;
+    eventually("the registration", async || others.v3().get("/s/own").await.is_ok_and(|it| it.is_some()))
+        .await;
+    until(&mut view, |view| !view.is_stale() && view.current().len() == 2).await;
+    eventually("a write", async || v3.put("/later", "").await).await;
+    assert_eq!(member.recoveries(), 0);
 }
 
 #[tokio::test]
