@@ -4,7 +4,7 @@
 //! The initial members of a cluster compute each other's ids from the flags. A member whose first
 //! start was interrupted computes the same id again.
 
-use sha1::{Digest, Sha1};
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use std::time::SystemTime;
 
 /// The id of an initial member of a cluster.
@@ -41,11 +41,11 @@ fn joined<U: AsRef<str>>(peer_urls: &[U]) -> String {
 
 /// The first eight bytes of the SHA-1 of all parts, as a big-endian number.
 fn hash(parts: &[&[u8]]) -> u64 {
-    let mut sha = Sha1::new();
+    let mut sha = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     for part in parts {
         sha.update(part);
     }
-    sha.finalize().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
+    sha.finish().as_ref().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ impl Metrics {
         samples: impl IntoIterator<Item = (Labels<'a>, f64)>,
     ) {
         let samples = samples.into_iter().map(|(labels, value)| {
-            let mut gauge = Gauge::new();
+            let mut gauge = Gauge::default();
             gauge.set_value(value);
             let mut metric = metric(labels);
             metric.set_gauge(gauge);
@@ -48,7 +48,7 @@ impl Metrics {
         samples: impl IntoIterator<Item = (Labels<'a>, f64)>,
     ) {
         let samples = samples.into_iter().map(|(labels, value)| {
-            let mut counter = Counter::new();
+            let mut counter = Counter::default();
             counter.set_value(value);
             let mut metric = metric(labels);
             metric.set_counter(counter);
@@ -77,11 +77,11 @@ impl Metrics {
         if samples.is_empty() {
             return;
         }
-        let mut family = MetricFamily::new();
+        let mut family = MetricFamily::default();
         family.set_name(name.to_owned());
         family.set_help(help.to_owned());
         family.set_field_type(kind);
-        family.set_metric(samples.into());
+        family.set_metric(samples);
         self.0.push(family);
     }
 
@@ -96,19 +96,19 @@ impl Metrics {
 
 /// Prometheus counts cumulatively. Its last bucket, which has no bound, is the total count.
 fn histogram(DurationCounts { buckets, sum }: &DurationCounts, first_bound: f64) -> Histogram {
-    let (mut histogram, mut total, mut bound) = (Histogram::new(), 0, first_bound);
+    let (mut histogram, mut total, mut bound) = (Histogram::default(), 0, first_bound);
     let mut bounded = Vec::with_capacity(buckets.len());
     for (at, count) in buckets.iter().enumerate() {
         total += count;
         if at + 1 < buckets.len() {
-            let mut bucket = Bucket::new();
+            let mut bucket = Bucket::default();
             bucket.set_upper_bound(bound);
             bucket.set_cumulative_count(total);
             bounded.push(bucket);
             bound *= 2.0;
         }
     }
-    histogram.set_bucket(bounded.into());
+    histogram.set_bucket(bounded);
     histogram.set_sample_count(total);
     histogram.set_sample_sum(sum.as_secs_f64());
     histogram
@@ -116,14 +116,12 @@ fn histogram(DurationCounts { buckets, sum }: &DurationCounts, first_bound: f64)
 
 fn metric(labels: Labels<'_>) -> Metric {
     let pairs = labels.into_iter().map(|(name, value)| {
-        let mut pair = LabelPair::new();
+        let mut pair = LabelPair::default();
         pair.set_name(name.to_owned());
         pair.set_value(value);
         pair
     });
-    let mut metric = Metric::new();
-    metric.set_label(pairs.collect::<Vec<_>>().into());
-    metric
+    Metric::from_label(pairs.collect())
 }
 
 /// How many durations were in each bucket. The upper bound of each bucket is twice that of the one
