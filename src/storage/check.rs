@@ -25,11 +25,6 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
-    /// Whether there are no problems.
-    pub fn has_no_problems(&self) -> bool {
-        self.problems.is_empty()
-    }
-
     /// Returns the value, or adds the error to the problems.
     fn ok<T>(&mut self, result: Result<T, StorageError>) -> Option<T> {
         result.map_err(|e| self.problems.push(e.to_string())).ok()

@@ -8,14 +8,13 @@
 //! writer first inserts each key with an empty value, some items ahead. The leaves are split while
 //! they are empty, and keep nine keys each. Their nine values are then written only once.
 
-use std::fs::OpenOptions;
+use std::fs::{OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
-use rustix::fs::FlockOperation;
 
 use super::checksum::Checksum;
 use super::error::{IoContext, StorageError};
@@ -337,12 +336,12 @@ fn wait_until_closed(dir: &Path) -> Result<(), StorageError> {
     let file = OpenOptions::new().read(true).write(true).open(&path).context("opening", &path)?;
     let deadline = Instant::now() + CLOSE_TIMEOUT;
     loop {
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => return Ok(()),
-            Err(rustix::io::Errno::WOULDBLOCK) if Instant::now() < deadline => {
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
                 std::thread::sleep(Duration::from_millis(1));
             }
-            Err(errno) => return Err(StorageError::io("waiting for sled to close", &path, errno.into())),
+            Err(error) => return Err(StorageError::io("waiting for sled to close", &path, error.into())),
         }
     }
 }

@@ -39,7 +39,7 @@ fn a_separate_log_is_found_with_and_without_the_flag() {
             assert_eq!(inspect(&data, flag, Audience::Operator).unwrap(), [""; 0]);
             assert_eq!(last_index(&data, flag).unwrap(), 5);
         }
-        assert!(check(&data).unwrap().has_no_problems());
+        assert!(check(&data).unwrap().problems.is_empty());
     }
 }
 
@@ -53,7 +53,7 @@ fn a_missing_or_foreign_log_is_refused_and_a_moved_one_is_used() {
     create(&other, Some(&wal));
     assert_refused(&data, Some(&wal), "the log of this member is missing");
     assert_refused(&data, None, "the log of this member is missing");
-    assert!(!check(&data).unwrap().has_no_problems());
+    assert!(!check(&data).unwrap().problems.is_empty());
     assert_eq!(last_index(&data, Some(&moved)).unwrap(), 5);
     assert_eq!(last_index(&data, None).unwrap(), 5);
     fs::write(dir.path().join("0-0.wal"), "").unwrap();

@@ -227,7 +227,7 @@ fn a_check_lists_the_content_and_changes_nothing() {
     drop(member(dir.path()));
     let before = super::content(dir.path());
     let report = check(dir.path()).unwrap();
-    assert!(report.has_no_problems(), "{report:?}");
+    assert!(report.problems.is_empty(), "{report:?}");
     let lines = [
         "identity: member 7 (one) of cluster c1",
         "log: 20 entries after 10 (term 1), last 30 (term 2), term 2, commit 25",
