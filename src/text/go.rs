@@ -1,8 +1,24 @@
 //! The text formats of Go that clients and scripts know from etcd.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use std::fmt::Write as _;
 use std::time::Duration;
 use unicode_general_category::get_general_category;
+
+/// What is percent-encoded in a value of a query or a form.
+pub(crate) const IN_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The same for a key, whose slashes stay.
+pub(crate) const IN_KEY: &AsciiSet = &IN_VALUE.remove(b'/');
+/// What Go encodes in a path.
+pub(crate) const IN_PATH: &AsciiSet = &IN_KEY
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 /// Escapes, and the bytes that they stand for.
 pub(crate) const ESCAPES: [(u8, u8); 9] = [

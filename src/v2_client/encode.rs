@@ -1,22 +1,10 @@
 //! Percent-encodes keys and parameters exactly as etcd's own clients do.
 
-use crate::text::go::clean_path;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use crate::text::go::{IN_PATH, IN_VALUE, clean_path};
+use percent_encoding::{AsciiSet, percent_encode};
 
 /// Characters that are percent-encoded in a query or a form. Spaces are then replaced by `+`.
-const FORM: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
-/// Characters that are percent-encoded in a path.
-const PATH: &AsciiSet = &FORM
-    .add(b' ')
-    .remove(b'/')
-    .remove(b'$')
-    .remove(b'&')
-    .remove(b'+')
-    .remove(b',')
-    .remove(b':')
-    .remove(b';')
-    .remove(b'=')
-    .remove(b'@');
+const FORM: &AsciiSet = &IN_VALUE.remove(b' ');
 
 /// Returns the path of a key's URL.
 pub(crate) fn key_url_path(key: &str) -> String {
@@ -28,7 +16,7 @@ pub(crate) fn key_url_path(key: &str) -> String {
 /// Cleans the path (`//`, `.` and `..`), because the server would otherwise redirect the request.
 /// Keeps a slash at the end: the right to `/a/*` includes the directory `/a/`, but not `/a`.
 pub(super) fn key_path(key: &str) -> String {
-    percent_encode(&clean_path(key.as_bytes()), PATH).to_string()
+    percent_encode(&clean_path(key.as_bytes()), IN_PATH).to_string()
 }
 
 /// Encodes name-value pairs as a query or a form, in the given order.

@@ -1,23 +1,8 @@
 //! Percent-encoding and clean paths, as in Go's `net/url` and `path`.
 
 use crate::text::go;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::percent_encode;
 use std::borrow::Cow;
-
-/// What is percent-encoded in a value of a query or a form.
-pub(crate) const IN_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// The same for a key, whose slashes stay.
-pub(crate) const IN_KEY: &AsciiSet = &IN_VALUE.remove(b'/');
-/// What Go encodes in a path.
-const IN_PATH: &AsciiSet = &IN_KEY
-    .remove(b'$')
-    .remove(b'&')
-    .remove(b'+')
-    .remove(b',')
-    .remove(b':')
-    .remove(b';')
-    .remove(b'=')
-    .remove(b'@');
 
 /// Decodes `%XX`. If `plus_is_space`, also decodes `+` as a space, as in forms but not in paths.
 ///
@@ -59,7 +44,7 @@ pub(crate) fn clean_path(path: &[u8]) -> Option<Vec<u8>> {
 /// Returns the value of a `Location` header. Escapes the same characters of the path as Go, and
 /// does not change the query.
 pub(crate) fn location(path: &[u8], query: Option<&str>) -> String {
-    let mut location = percent_encode(path, IN_PATH).to_string();
+    let mut location = percent_encode(path, go::IN_PATH).to_string();
     if let Some(query) = query.filter(|query| !query.is_empty()) {
         location.push('?');
         location.push_str(query);

@@ -6,9 +6,9 @@
 //! instead of text that it might parse differently, and the client gets only what it may read.
 
 use super::params::KeysRequest;
-use crate::frontend::http::compat::url::IN_VALUE;
 use crate::member::Consistency;
 use crate::store::{Command, ErrorCode};
+use crate::text::go::IN_VALUE;
 use crate::transfer::migration::EtcdRequest;
 use bytes::Bytes;
 use hyper::Method;

@@ -10,7 +10,6 @@ use super::serve::{read_form, release_head, serve};
 use super::watch::{self, WatchHeaders};
 use super::{delegate, reply};
 use crate::auth::Access;
-use crate::frontend::http::compat::url::IN_KEY;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{Content, Response};
@@ -23,6 +22,7 @@ use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, WatchRequest};
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
+use crate::text::go::IN_KEY;
 use crate::transfer::migration::{
     EtcdError, EtcdRequest, SOURCE_LOST, has_lost_source, index_of, keep_hidden, read_body,
 };
