@@ -101,6 +101,8 @@ pub(crate) struct Pending {
     lanes: [Lane; 3],
     /// The lowest number that was answered since the last tick, without urgent writes.
     answered: Option<u64>,
+    /// See [`Self::progress`].
+    answered_in_order: u64,
     /// Whether renewals wait for each other, see `batcher`.
     groups_renewals: bool,
     batcher: Batcher,
@@ -122,6 +124,7 @@ impl Pending {
             to_resend: BTreeSet::new(),
             lanes: Default::default(),
             answered: None,
+            answered_in_order: 0,
             groups_renewals: true,
             batcher: Batcher::default(),
             entry_received: Duration::ZERO,
@@ -185,10 +188,11 @@ impl Pending {
         self.lanes[LaneId::Announcements as usize].window.tick(now, period);
     }
 
-    /// While ordinary writes are under way, returns a number that changes whenever one is answered.
+    /// While ordinary writes are under way, returns a number that changes whenever the oldest one is answered.
+    ///
+    /// A later one proves nothing: after a broken connection, it can overtake a large write that never gets through.
     pub(crate) fn progress(&self) -> Option<u64> {
-        let lane = &self.lanes[LaneId::Ordinary as usize];
-        (lane.bytes_under_way > 0).then(|| lane.window.completed_bytes())
+        (self.lanes[LaneId::Ordinary as usize].bytes_under_way > 0).then_some(self.answered_in_order)
     }
 
     /// Returns the lowest pending number. All writes below it were answered or failed.
@@ -305,6 +309,9 @@ impl Pending {
         self.lanes[write.lane as usize].window.on_completed(write.bytes);
         if write.lane == LaneId::Ordinary {
             self.answered = Some(self.answered.map_or(number, |lowest| lowest.min(number)));
+            let has_overtaken = (self.writes.first_key_value())
+                .is_some_and(|(oldest, other)| *oldest < number && other.lane == LaneId::Ordinary);
+            self.answered_in_order += u64::from(!has_overtaken);
         }
         Some(write.token)
     }
@@ -426,6 +433,21 @@ mod tests {
         let again = pending.take_unsent(MS).unwrap();
         assert_eq!(again.floor, 1);
         assert_eq!(numbers(Some(again)), vec![1, 2]);
+    }
+
+    #[test]
+    fn a_write_that_overtakes_an_older_one_is_no_progress() {
+        let mut pending = Pending::new(3);
+        for token in 0..3 {
+            pending.add(Token(token), body(), Duration::ZERO, MS * 7000).unwrap();
+        }
+        pending.take_unsent(MS);
+        let before = pending.progress().unwrap();
+        let changes = [1, 0, 2].map(|number| {
+            pending.remove(number);
+            pending.progress().map(|progress| progress != before)
+        });
+        assert_eq!(changes, [Some(false), Some(true), None]);
     }
 
     #[test]

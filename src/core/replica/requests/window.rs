@@ -26,10 +26,6 @@ impl Window {
         self.completed_bytes += bytes as u64;
     }
 
-    pub(crate) fn completed_bytes(&self) -> u64 {
-        self.completed_bytes
-    }
-
     pub(crate) fn tick(&mut self, now: Duration, period: Option<Duration>) {
         let Some(period) = period else { return self.ticks.clear() };
         self.ticks.push_back((now, self.completed_bytes));
