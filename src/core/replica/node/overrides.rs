@@ -36,7 +36,7 @@ impl RaftNode {
         }
         if raft.term == term && raft.vote == INVALID_ID {
             assert_ne!(raft.state, StateRole::Candidate, "no election counts this vote");
-            raft.vote = raft.id;
+            raft.vote = if raft.leader_id == INVALID_ID { raft.id } else { raft.leader_id };
         }
     }
 
