@@ -15,6 +15,7 @@ from support.checking import MOUNTS, PROCESSOR, check, eventually, expect, expec
 from support.cluster import ROOT, free_port, request
 from support.control_plane import CONFIG_MAPS, ControlPlane
 from support.disks import FaultyDisk, give_own_disk
+from support.fleet import new_token, plain_service
 from support.gateway import b64, call
 from support.links import Relay
 from support.manual import blocks, expect_printed
@@ -394,6 +395,16 @@ def without_data(ctx):
     first.argv[-1] = "new"
     ctx.expect_refusal(first.start(), "continues the cluster of an etcd", one_line=False)
     expect(not first.data.exists(), "a refused member has written files")
+
+
+@check("swap-refuses-a-token-with-an-etcd")
+def token_with_an_etcd(ctx):
+    """An etcd registers without entering the waiting room. The long timeout lets it answer on a busy machine."""
+    (etcd,) = start_etcd(ctx, etcd_cluster(ctx, 1))
+    token = new_token(ctx, plain_service(ctx)[1], 2)
+    expect_equal(ctx.http("PUT", f"{token}/1f", {"value": f"m1={peer_url(etcd)}"}).status, 201, "the registration")
+    member = ctx.member("m2", "--name", "m2", *ctx.urls(), "--discovery", token, "--election-timeout", "20000")
+    ctx.expect_refusal(member.start(), "belongs to an etcd", one_line=False)
 
 
 @check("swap-back-without-files-of-etcd", slow=True)
