@@ -152,7 +152,13 @@ impl Stream {
             Entry::Compacted(oldest) => return Some(compacted(oldest)),
             Entry::ReadHistory if watch.next < oldest => return Some(compacted(oldest)),
             Entry::ReadHistory => {
-                let found = watch.read(history);
+                let mut found = Vec::new();
+                for _ in 0..BLOCKS_PER_TURN {
+                    found = watch.read(history);
+                    if !found.is_empty() || !watch.is_behind {
+                        break;
+                    }
+                }
                 if watch.is_behind {
                     self.queue.push_back((id, Entry::ReadHistory));
                 }
@@ -184,23 +190,18 @@ impl Watch {
     /// Reads a part of the history. The watch is live again when it reaches the end.
     fn read(&mut self, history: &Revisions) -> Vec<Arc<Revision>> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for _ in 0..BLOCKS_PER_TURN {
-            let (candidates, end) = history.search_block(&self.keys, self.next);
-            for revision in candidates {
-                if bytes >= QUEUED_BYTES_MAX {
-                    self.next = revision.number;
-                    return found;
-                }
-                if revision.events(&self.keys).next().is_some() {
-                    bytes += revision.held_bytes();
-                    found.push(Arc::clone(revision));
-                }
+        let (candidates, end) = history.search_block(&self.keys, self.next);
+        for revision in candidates {
+            if bytes >= QUEUED_BYTES_MAX {
+                self.next = revision.number;
+                return found;
             }
-            (self.next, self.is_behind) = (end, end <= history.counters.current);
-            if !self.is_behind {
-                break;
+            if revision.events(&self.keys).next().is_some() {
+                bytes += revision.held_bytes();
+                found.push(Arc::clone(revision));
             }
         }
+        (self.next, self.is_behind) = (end, end <= history.counters.current);
         found
     }
 }
