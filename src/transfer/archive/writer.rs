@@ -49,7 +49,7 @@ pub(crate) struct Writer {
     /// A full disk delays this until old points are deleted.
     is_retention_saved: bool,
     /// `None` until a new archive has admitted its first chunk.
-    lock: Option<File>,
+    lock: Option<Lock>,
     has_admitted: bool,
     /// Whether this writer has created the file [`DIVERGED`].
     has_marked: bool,
@@ -99,13 +99,23 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
     Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
 }
 
-fn lock(archive: &Path) -> Result<File, BackupError> {
+/// Closing the file would not be enough, because a child process shares the lock until it runs its program.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        _ = self.0.unlock();
+    }
+}
+
+fn lock(archive: &Path) -> Result<Lock, BackupError> {
     let file = create_file(&archive.join("lock"))?;
     file.try_lock().map_err(|error| match error {
         TryLockError::Error(error) => BackupError::io(archive, error),
         TryLockError::WouldBlock => has_other_writer(archive),
     })?;
-    Ok(file)
+    Ok(Lock(file))
 }
 
 fn has_other_writer(archive: &Path) -> BackupError {
@@ -492,4 +502,15 @@ fn drop_before(run: &mut Run, oldest_kept: usize) -> Result<(), BackupError> {
     bases.iter().try_for_each(|base| remove_file(&base_path(&run.dir, base.wall_ms)))?;
     run.segments.drain(..needed).try_for_each(|segment| remove_file(&segment.path(&run.dir)))?;
     if is_disk_full { save_end(&run.dir, &run.end) } else { Ok(()) }
+}
+
+#[cfg(test)]
+#[test]
+fn a_lock_ends_although_a_child_process_has_its_file() {
+    let archive = tempfile::tempdir().unwrap();
+    let held = lock(archive.path()).unwrap();
+    let _inherited = held.0.try_clone().unwrap();
+    assert!(lock(archive.path()).is_err());
+    drop(held);
+    assert!(lock(archive.path()).is_ok());
 }
