@@ -19,7 +19,7 @@ use super::start::force_new_cluster::{self, Order};
 use super::start::listen::{KeptPorts, addresses_of};
 use super::start::member::RecoveredMember;
 use super::start::ports::Ports;
-use super::start::restore::Backup;
+use super::start::restore::{Backup, has_only_backup};
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::start::way::Way;
@@ -406,7 +406,8 @@ impl Launch<'_> {
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(dir, handle.clone())?);
-        let founder = Founder::of_member(&self.config, &member.recovered.state);
+        let founder = Founder::of_member(&self.config, &member.recovered.state)
+            .or_else(|| Founder::of_restored_member(&self.config, || has_only_backup(&self.config, member)));
         let door = door::routes(
             handle.clone(),
             &self.config,

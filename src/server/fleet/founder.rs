@@ -53,6 +53,14 @@ impl Founder {
         (may_found && is_empty && state.cluster_id == founder.cluster_id).then_some(founder)
     }
 
+    /// Returns this machine if its member has restored the backup of its settings, as an initial member of its list.
+    ///
+    /// `has_restored` may read that backup, so it is only called if the other conditions hold.
+    pub(crate) fn of_restored_member(config: &Config, has_restored: impl FnOnce() -> bool) -> Option<Self> {
+        let may_found = config.has_list_for_token() && !config.force_new_cluster;
+        (may_found && has_restored()).then(|| Self::new(config))
+    }
+
     pub(super) fn text(&self) -> String {
         let text = format!(
             "{}\nlist {:x}\ncluster {:x}",

@@ -18,7 +18,7 @@ use crate::discovery::FoundMember;
 use crate::fleet::start::FirstKey;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
-use crate::replica::{BASELINE_VERSION, Healing, State};
+use crate::replica::{BASELINE_VERSION, Healing, LogPosition, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::storage::DataDir;
@@ -270,6 +270,16 @@ impl Backup {
         }
         Ok(member)
     }
+}
+
+/// Whether a member has only the keys of the backup in `Config::restore`, and no entry yet. The IDs show which backup it has restored.
+pub(in crate::server) fn has_only_backup(config: &Config, member: &RecoveredMember) -> bool {
+    let (state, entries) = (&member.recovered.state, &member.recovered.entries);
+    let is_new = state.applied == LogPosition::FOUNDING && entries.is_empty();
+    // A pipe cannot be read again.
+    let Some(file) = config.restore.clone().filter(|file| is_new && file.is_file()) else { return false };
+    Backup::of_start(config, file)
+        .is_ok_and(|backup| backup.founder(config, None).identity.cluster_id == state.cluster_id)
 }
 
 /// The token from which the members of a restored cluster derive their IDs.

@@ -146,6 +146,21 @@ async fn a_replica_ignores_the_backup_only_if_its_cluster_has_stored_a_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn listed_replicas_restore_although_one_has_done_so_before_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = backup_of_old_value(dir.path()).await;
+    let restoring = |config: Config| with_default_timeout(config).restore(&file);
+    let members: Vec<_> = configs(dir.path(), 3).into_iter().map(restoring).collect();
+    // Without a secret, it does not wait for the others.
+    Server::start(members[0].clone()).await.unwrap().shutdown().await.unwrap();
+
+    let started = members.into_iter().map(|config| start(config.cluster_secret(SECRET)));
+    for server in &wait_for("the starts", join_all(started)).await {
+        assert_eq!(value(server).await, "old");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn listed_replicas_wait_while_only_one_has_the_backup() {
     let dir = tempfile::tempdir().unwrap();
     let file = backup_of_old_value(dir.path()).await;
