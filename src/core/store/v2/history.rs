@@ -230,7 +230,7 @@ impl EventHistory {
     }
 
     /// The first position and the index of the block that contains a position, and the end of the block.
-    /// At both ends of the history there is no block; then the end is that of the events without one.
+    /// The oldest and the newest events may be in no block. For those, it returns only where they end.
     fn block_at(&self, position: usize) -> (Option<(usize, &BlockIndex)>, usize) {
         let Some(number) = position.checked_sub(self.loose).map(|behind| behind / BLOCK_EVENTS) else {
             return (None, self.loose);
