@@ -5,6 +5,7 @@ use super::{Host, World};
 use crate::discovery::registry::{Registration, registration_value};
 use crate::fleet::key_url;
 use crate::member::ids;
+use std::collections::BTreeSet;
 
 impl World {
     /// Looks at the voters of the member that has applied the most. If none has a state, it looks at a complete token.
@@ -29,15 +30,19 @@ impl World {
         groups.iter().any(|ids| !ids.is_empty() && 2 * ids.iter().filter(is_lost).count() >= ids.len())
     }
 
-    /// Whether abandoned or outdated registrations keep a token of etcd incomplete, or are half of its founders. Such a
-    /// service has no waiting room that would free them.
+    /// Whether abandoned or outdated registrations keep a token of etcd incomplete, are half of its founders, or have
+    /// the name of another founder. Such a service has no waiting room that would free them.
     pub(super) fn has_abandoned_places(&self) -> bool {
         let (registry, owner) = (self.service.registry(), self.service.owner());
         let is_abandoned = |place: &&Registration| !self.hosts.iter().any(|host| self.can_use(host, place));
         let abandoned = registry.registrations.iter().take(registry.size).filter(is_abandoned).count();
-        self.service.kind != Kind::Quorate
-            && owner
-                .map_or(abandoned > 0, |owner| !owner.founders.is_empty() && 2 * abandoned >= registry.size)
+        let Some(owner) = owner else { return self.service.kind != Kind::Quorate && abandoned > 0 };
+
+        // As in etcd, all machines refuse such a list, and ask for a new token.
+        let names: BTreeSet<_> = owner.founders.values().map(|(name, _)| name).collect();
+        let is_refused = self.service.kind == Kind::EtcdV2 && names.len() < owner.founders.len();
+        let lacks_majority = !owner.founders.is_empty() && 2 * abandoned >= registry.size;
+        self.service.kind != Kind::Quorate && (is_refused || lacks_majority)
     }
 
     fn can_use(&self, host: &Host, place: &Registration) -> bool {
@@ -51,10 +56,15 @@ impl World {
         match &host.data {
             Some(data) => is_own(data.id) && (has_address || self.have_all_places_keys()),
             // Once the cluster has run, only its leader can tell an empty founder from a wiped one.
-            None => {
-                has_address && is_current && self.service.owner().is_none_or(|it| it.present_urls.is_none())
-            }
+            None => has_address && is_current && !self.has_run(),
         }
+    }
+
+    /// Whether the token or a member shows that the cluster has had a leader.
+    fn has_run(&self) -> bool {
+        let mut members = self.hosts.iter().filter_map(|host| host.member.as_ref());
+        self.service.owner().is_some_and(|owner| owner.present_urls.is_some())
+            || members.any(|member| member.replica.state().healing.is_some())
     }
 
     /// Whether the token leads to a running cluster, and each member knows the keys of all.
