@@ -12,7 +12,7 @@
 //! | has lost each race | 2 |
 //! | has lost a race, and still waits for that write | 0.5; after 2, the next leader may have an unreliable disk |
 //! | reaches fewer voters than another member | 2 |
-//! | has four times the round trip to a quorum | 3; or 30 if its own writes may have filled its links |
+//! | has four times the round trip to a quorum | 3; or 30 if the load may be the cause, because that moves with the leadership |
 //!
 //! A member that has handed over does not get the leadership back soon: it reports that its disk is
 //! unreliable (`peers::disk_reports`), or that it was slow (`placement`). A leader that an operator has chosen
@@ -52,8 +52,8 @@ pub(crate) struct Measurements<'a> {
     pub(crate) peers: &'a Peers,
     pub(crate) admission: &'a Admission,
     pub(crate) disk: &'a DiskLatency,
-    /// Whether writes wait for the window of this leader.
-    pub(crate) is_window_full: bool,
+    /// Whether the writes of the cluster may fill the links or the cores of any leader.
+    pub(crate) is_loaded: bool,
     pub(crate) now: Duration,
 }
 
@@ -75,8 +75,8 @@ pub(crate) struct Handover {
     evidence: Duration,
     /// When `evidence` was last updated.
     observed: Duration,
-    /// When writes last waited for the window of this leader.
-    last_full: Option<Duration>,
+    /// When [`Measurements::is_loaded`] last held.
+    last_loaded: Option<Duration>,
     /// Number of hand-overs that have failed.
     attempts: u32,
     /// The member to which an operator moves the leadership at present.
@@ -92,7 +92,7 @@ impl Handover {
             committed: 0,
             evidence: Duration::ZERO,
             observed: Duration::ZERO,
-            last_full: None,
+            last_loaded: None,
             attempts: 0,
             wanted: None,
             low_space_ticks: LOW_SPACE_DELAY_TICKS,
@@ -219,8 +219,8 @@ impl Handover {
         choice: Option<Choice>,
     ) -> Option<Verdict> {
         let (now, timeout) = (measured.now, node.config().election_timeout());
-        if measured.is_window_full {
-            self.last_full = Some(now);
+        if measured.is_loaded {
+            self.last_loaded = Some(now);
         }
 
         // A pause of the process counts as at most half an election timeout.
@@ -231,10 +231,11 @@ impl Handover {
             return None;
         };
 
-        let timeouts = match verdict.reason {
-            HandoverReason::Reach => 2,
-            _ if self.last_full.is_some_and(|full| now < full + timeout * 3) => 30,
-            _ => 3,
+        // Under load, the evidence grows slowly. So it does not suddenly suffice when the load ends.
+        let (timeouts, step) = match verdict.reason {
+            HandoverReason::Reach => (2, step),
+            _ if self.last_loaded.is_some_and(|loaded| now < loaded + timeout * 3) => (3, step / 10),
+            _ => (3, step),
         };
         let needed = timeout * timeouts * (self.attempts + 1);
         self.evidence = (self.evidence + step).min(needed);

@@ -6,6 +6,7 @@
 use crate::proto::command::Batch;
 use crate::proto::command::request::Body;
 use crate::replica::requests::batcher::{Batcher, until_next_entry};
+use crate::replica::requests::load::RUNNING_MIN;
 use crate::replica::state::sessions::Sessions;
 use crate::replica::ttl::renewals::{are_renewals, is_urgent_request};
 use prost::Message as _;
@@ -30,6 +31,8 @@ pub(crate) struct ProposalQueue {
     batcher: Batcher,
     /// When the last entry was proposed.
     last_proposed: Duration,
+    /// When at least [`RUNNING_MIN`] requests were last under way.
+    last_busy: Option<Duration>,
     /// Proposed entries that are not applied yet: index and number of requests.
     proposed: VecDeque<(u64, usize)>,
 }
@@ -78,6 +81,11 @@ impl ProposalQueue {
         self.bytes
     }
 
+    /// Whether so many requests have been under way since this time that their work can delay pings.
+    pub(crate) fn was_busy(&self, since: Duration) -> bool {
+        self.last_busy.is_some_and(|busy| busy >= since)
+    }
+
     /// Whether queued requests should be proposed now.
     pub(crate) fn is_due(&self, now: Duration) -> bool {
         !self.is_empty() && self.batcher.is_due(self.requests, now)
@@ -108,6 +116,9 @@ impl ProposalQueue {
         }
         let in_flight: usize = self.proposed.iter().map(|(_, requests)| requests).sum();
         self.batcher.on_sent(self.requests + in_flight);
+        if self.requests + in_flight >= RUNNING_MIN {
+            self.last_busy = Some(now);
+        }
         if !self.is_empty() {
             self.batcher.flush_now();
         }

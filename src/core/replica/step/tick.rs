@@ -106,7 +106,8 @@ impl Replica {
             peers: &self.peers,
             admission: &self.admission,
             disk: self.log.disk(),
-            is_window_full: self.requests.room_in_window(&self.node) == 0,
+            is_loaded: self.requests.room_in_window(&self.node) == 0
+                || leader.queue().was_busy(now.saturating_sub(self.node.config().election_timeout())),
             now,
         };
         if let Some(handover) =

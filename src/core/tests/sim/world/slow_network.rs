@@ -20,7 +20,7 @@ const THIN_BYTES_PER_MS: u64 = 500;
 
 impl World {
     pub fn run_slow_network(&mut self, scenario: u64) {
-        let scenarios: [fn(&mut Self, usize, usize); 20] = [
+        let scenarios: [fn(&mut Self, usize, usize); 21] = [
             Self::many_leases,
             Self::all_are_far,
             |world, leader, follower| world.links_are_full(leader, follower),
@@ -41,6 +41,7 @@ impl World {
             Self::large_writes_do_not_reach_the_leader,
             Self::follower_loses_large_packets,
             Self::only_quorum_loses_large_packets,
+            Self::busy_leader_is_throttled,
         ];
         self.set_all_links(2, 0);
         self.begin_renewals();
@@ -139,6 +140,23 @@ impl World {
             self.live_for(500);
         }
         assert_ne!(self.leader(), leader);
+        self.expect_write(follower, 60);
+    }
+
+    /// At first, the load may be the cause, and the next leader would have it too.
+    fn busy_leader_is_throttled(&mut self, leader: usize, follower: usize) {
+        self.end_renewals();
+        self.time_of(follower, |token| write_v3(token, v3::Command::Grant { id: PINNED_LEASE, ttl: 3 }));
+        for (seconds, stays) in [(10, true), (30, false)] {
+            for _ in 0..2 * seconds {
+                self.members[leader].paused_until = self.now + 400;
+                for _ in 0..600 {
+                    self.request(follower, |token| write_v3(token, v3::Command::KeepAlive(PINNED_LEASE)));
+                }
+                self.live_for(500);
+            }
+            assert_eq!(self.leader() == leader, stays);
+        }
         self.expect_write(follower, 60);
     }
 
