@@ -19,7 +19,7 @@ mod status;
 
 use crate::proto::command::Batch;
 use crate::proto::command::request::Body;
-use crate::proto::peer::{Outlook, RequestNumbers};
+use crate::proto::peer::{Outlook, Renewed, RequestNumbers};
 use crate::replica::handover::Handover;
 use crate::replica::leader::bootstrap::Bootstrap;
 use crate::replica::leader::parts::Parts;
@@ -192,6 +192,18 @@ impl Leader {
         if let Some(mut proposer) = self.proposer(parts, now) {
             proposer.renew_late(from, late);
         }
+    }
+
+    /// Returns the answers to late keep-alives that are safe now, each with its member.
+    ///
+    /// An entry of this leader has renewed their leases, so they leave the queue. After the disks have
+    /// hung, they would otherwise delay the keep-alives that still wait.
+    pub(crate) fn take_answers(&mut self, node: &RaftNode) -> Vec<(u64, Renewed)> {
+        let answers = self.lessor.as_mut().map_or_default(|lessor| lessor.take_answers(node));
+        for (_, renewed) in &answers {
+            self.queue.remove(renewed.session, &renewed.numbers.iter().copied().collect());
+        }
+        answers
     }
 
     /// When this leader has work, even if no input arrives.

@@ -90,8 +90,7 @@ impl Replica {
     fn report_progress(&mut self, now: Duration) {
         if let Some(leader) = &mut self.leader {
             leader.handover().update_races(&self.node, now);
-            let answers = leader.lessor_mut().map(|lessor| lessor.take_answers(&self.node));
-            for (member, renewed) in answers.unwrap_or_default() {
+            for (member, renewed) in leader.take_answers(&self.node) {
                 self.signal(now, member, Kind::Renewed(renewed));
             }
         }

@@ -27,6 +27,16 @@ fn keep_alive(net: &mut Net) -> bool {
     write_v3(net, v3::Command::KeepAlive(LEASE))
 }
 
+#[test]
+fn an_acknowledged_keep_alive_leaves_the_queue_of_a_leader_whose_disk_hangs() {
+    let mut net = with_lease(TTL);
+    let leader = net.leader();
+    net.full.extend([(1, vec![]), (2, vec![])]);
+    // The first one keeps the disk busy, so the second one is queued.
+    assert!(keep_alive(&mut net) && keep_alive(&mut net));
+    assert!(net.members[&leader].leader.as_ref().unwrap().queue().is_empty());
+}
+
 /// Only member 3 notes an early acknowledgement. It restarts, and the leader dies.
 fn expect_full_ttl(has_entries: bool, gets_old_ping: bool) {
     let mut net = with_lease(TTL);
