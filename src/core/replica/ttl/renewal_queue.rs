@@ -13,6 +13,7 @@ use crate::replica::requests::load::RUNNING_MIN;
 use slab::Slab;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// etcd's client repeats an unanswered keep-alive after this time.
 const REPEATED_AFTER: Duration = Duration::from_millis(500);
@@ -22,12 +23,16 @@ const REPEATED_AFTER: Duration = Duration::from_millis(500);
 /// After a slow renewal, these are repetitions, and the client has its answer now. Their renewal would take the time
 /// from leases that still wait, also at other members. It begins while at least half of the `ttl` is left.
 ///
+/// The pause differs for each `lease`. Otherwise, leases that were slow together would return together, and be slow again.
+///
 /// No lease waits for another one if the cluster has so few `leases` that all can be renewed at once.
-pub fn pause_after_renewal(took: Duration, ttl: Duration, leases: usize) -> Duration {
+pub fn pause_after_renewal(lease: i64, took: Duration, ttl: Duration, leases: usize) -> Duration {
     if took < REPEATED_AFTER || leases < RUNNING_MIN {
         return Duration::ZERO;
     }
-    (took * 4).min((ttl / 2).saturating_sub(took))
+    let longest = (took * 4).min((ttl / 2).saturating_sub(took));
+    let percent = 50 + xxh3_64(&lease.to_le_bytes()) % 51;
+    longest * percent as u32 / 100
 }
 
 /// Keep-alives in the order of their answers `A`.
@@ -188,16 +193,17 @@ fn a_queue_that_shrinks_keeps_its_keep_alives() {
 fn only_a_slow_renewal_is_followed_by_a_pause_which_ends_within_half_of_the_ttl() {
     let cases =
         [(499, 10, 0), (500, 10, 2_000), (2_000, 10, 3_000), (6_000, 10, 0), (600, 2, 400), (600, 0, 0)];
-    for (took_ms, ttl, pause_ms) in cases {
-        let pause =
-            pause_after_renewal(Duration::from_millis(took_ms), Duration::from_secs(ttl), RUNNING_MIN);
-        assert_eq!(pause.as_millis(), pause_ms, "{took_ms} ms, TTL {ttl}");
+    for (took_ms, ttl, longest_ms) in cases {
+        let (took, ttl) = (Duration::from_millis(took_ms), Duration::from_secs(ttl));
+        let pauses = (0..1_000).map(|lease| pause_after_renewal(lease, took, ttl, RUNNING_MIN).as_millis());
+        let range = (pauses.clone().min(), pauses.max());
+        assert_eq!(range, (Some(longest_ms / 2), Some(longest_ms)), "{took:?}, TTL {ttl:?}");
     }
 }
 
 #[cfg(test)]
 #[test]
 fn a_few_leases_are_renewed_without_a_pause() {
-    let pause = pause_after_renewal(Duration::from_secs(1), Duration::from_secs(600), RUNNING_MIN - 1);
+    let pause = pause_after_renewal(1, Duration::from_secs(1), Duration::from_secs(600), RUNNING_MIN - 1);
     assert_eq!(pause, Duration::ZERO);
 }

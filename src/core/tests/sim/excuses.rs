@@ -132,13 +132,13 @@ excuses! {
     SplitVote: "Four voters split two against two, so the next leader needs a second election.",
         [Sick 15];
     LastingBacklog: "Near their limit, the members still have over 500 keep-alives under way after a minute. They must grant leases again.",
-        [Overload 5];
+        [Overload 2];
     LeasesRefused: "Near its limit, a flooded member grants no lease for 7 s, the timeout of a request.",
-        [Overload 10];
+        [Overload 4];
     BusyLeader: "Leases take 90 % of the leader's time, and it hands over because it answers late.",
-        [Overload 17];
+        [Overload 2];
     BusyMember: "New leases take 90 % of the time of a member or its leader. A write takes two seconds.",
-        [Overload 17];
+        [Overload 6];
     LeaderLacksRenewal: "The leader's disk hangs before it has the last renewal of a lease of 2 s. The next keep-alive waits.",
         [Sick 5];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",

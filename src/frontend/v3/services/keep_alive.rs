@@ -104,7 +104,7 @@ impl KeepAlives {
         self.successes += u64::from(answer.is_ok());
         let ttl = Duration::from_secs(answer.as_ref().map_or(0, |answer| answer.ttl.unsigned_abs()));
         if tries_again || self.queue.finish(id, answer) {
-            self.start(id, pause_after_renewal(took, ttl, self.call.app.member.summary().leases));
+            self.start(id, pause_after_renewal(id, took, ttl, self.call.app.member.summary().leases));
         }
     }
 

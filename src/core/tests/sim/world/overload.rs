@@ -75,6 +75,10 @@ pub(super) fn work_of_effect(effect: &Effect) -> u64 {
     units as u64
 }
 
+fn lease_of(service: usize) -> i64 {
+    FIRST_LEASE + (service as u64).cast_signed()
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Habit {
     /// It sends a keep-alive after each third of the TTL.
@@ -170,7 +174,11 @@ impl World {
             self.serve(&mut fleet, 4_000);
         }
         if !self.expect_recovery(&mut fleet) {
-            self.excuse_backlog(Excuse::LastingBacklog, "the overload has not ended");
+            assert!(
+                micros >= NO_ROOM_MICROS,
+                "the overload has not ended, with {micros} µs for a unit of work"
+            );
+            self.excuse(Excuse::LastingBacklog);
             self.expect_short_backlog(&mut fleet);
         } else if seed.is_multiple_of(3) {
             self.flood(&mut fleet);
@@ -178,12 +186,6 @@ impl World {
             self.hang_under_load(&mut fleet);
         }
         self.options.work_micros = 0;
-    }
-
-    fn excuse_backlog(&mut self, excuse: Excuse, problem: &str) {
-        let micros = self.options.work_micros;
-        assert!(micros >= NO_ROOM_MICROS, "{problem}, with {micros} µs for a unit of work");
-        self.excuse(excuse);
     }
 
     /// Returns whether the backlog has ended too.
@@ -280,7 +282,10 @@ impl World {
             !self.backlog_of(at).is_long
         });
         if !has_room || !fleet.has_all_leases() {
-            self.excuse_backlog(Excuse::LeasesRefused, "the member refuses new leases");
+            // The further leases can exceed what the leader can renew.
+            let is_saturated = self.is_saturated(self.leader(), REQUEST_TIMEOUT_MS);
+            assert!(is_saturated, "the member refuses new leases, although the leader has time");
+            self.excuse(Excuse::LeasesRefused);
         }
         self.expect_quick_writes(fleet);
         self.expect_same_leader(term);
@@ -296,6 +301,7 @@ impl World {
         fleet.longest_gap_ms = 0;
         self.serve(fleet, TTL_MS + TTL_MS / 3);
         let gap = fleet.longest_gap_ms;
+        self.coverage.note_max("max ms without an answer while the disks hung", gap);
         assert!(gap < TTL_MS * 2 / 3, "a service had no answer for {gap} ms while the disks hung");
     }
 
@@ -321,9 +327,7 @@ impl World {
                     }
                     late_grants += usize::from(service.has_waited);
                 }
-                if let Some(command) =
-                    service.next_command(FIRST_LEASE + (number as u64).cast_signed(), self.now)
-                {
+                if let Some(command) = service.next_command(lease_of(number), self.now) {
                     fleet.running.insert(self.request(service.at, |token| write_v3(token, command)), number);
                 }
             }
@@ -366,7 +370,8 @@ impl Fleet {
         let service = &mut self.services[number];
         let took = Duration::from_millis(now - service.running_since.take().expect("a renewal runs"));
         if succeeded && service.has_next && service.answered_at.is_some() {
-            let pause = pause_after_renewal(took, Duration::from_millis(service.ttl_ms), leases);
+            let ttl = Duration::from_millis(service.ttl_ms);
+            let pause = pause_after_renewal(lease_of(number), took, ttl, leases);
             service.pauses_until = now + pause.as_millis() as u64;
         }
         service.has_next |= !succeeded || service.habit == Habit::Floods;
