@@ -29,7 +29,7 @@ impl Clock {
 
     /// The real time at which the clock reaches a reading, if it does not jump or change its rate.
     pub fn when(&self, reading: Duration) -> u64 {
-        let ahead = reading.saturating_sub(self.base).as_micros() as u64;
+        let ahead = reading.saturating_sub(self.base).as_nanos().div_ceil(1_000) as u64;
         self.since + ahead.div_ceil(self.rate)
     }
 
@@ -49,4 +49,10 @@ impl Clock {
     pub fn resume(&mut self, now: u64) {
         self.since = self.since.min(now);
     }
+}
+
+#[test]
+fn a_reading_between_two_microseconds_is_not_reached_early() {
+    let clock = Clock::new(1_000);
+    assert_eq!([2_000_000, 2_000_001].map(|nanos| clock.when(Duration::from_nanos(nanos))), [2, 3]);
 }
