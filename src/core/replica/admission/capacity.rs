@@ -18,7 +18,8 @@
 //! outage, in which nothing expires (`ttl::outage`).
 //!
 //! The leader reports its decision in its `LeaderStatus`, so that followers refuse such writes
-//! themselves. They always forward renewals. The status also lists forwarded writes that the leader refused. If the follower sent
+//! themselves. They forward all writes with a TTL, because they may not have the key of a renewal yet.
+//! The status also lists forwarded writes that the leader refused. If the follower sent
 //! such a write only once, the write cannot be in any log, and its client gets the error at once.
 //! If the follower sent it several times, another copy may be in a log, and the write stays pending
 //! (`Pending::refused_by_leader`).

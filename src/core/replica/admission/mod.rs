@@ -10,6 +10,7 @@ use crate::replica::failure::Failure;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
+use crate::replica::ttl::renewals::moves_deadline;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -44,8 +45,9 @@ impl Admission {
             });
         }
 
-        // Without the keys, an update would look like a new key. The leader checks it too.
-        if !node.has_keys() {
+        // Without the keys, an update would look like a new key, and so would a heartbeat at a follower
+        // that is behind. The leader checks them too.
+        if !node.has_keys() || (!node.status().leads && moves_deadline(body)) {
             return None;
         }
         let low_space = self.low_space(node)?;

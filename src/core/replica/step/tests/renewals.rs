@@ -123,6 +123,22 @@ fn while_renewals_succeed_only_dead_services_expire() {
 }
 
 #[test]
+fn a_follower_that_lacks_a_key_leaves_its_renewal_to_the_leader() {
+    let mut net = with_services();
+    let (leader, [follower, _]) = (net.leader(), followers(&net));
+    net.members.get_mut(&follower).unwrap().hold_entries(true);
+    assert!(write(&mut net, leader, set("/late", "a")));
+    fill(&mut net, [Low; 3]);
+    assert!(!write(&mut net, follower, set("/new", "a")));
+
+    let deadline = |net: &Net| net.members[&leader].state().store.get(&key("/late")).unwrap().deadline();
+    let before = deadline(&net);
+    net.step(follower, Input::Write { token: Token(2), command: set("/late", "a") });
+    net.run(1);
+    assert!(deadline(&net) > before);
+}
+
+#[test]
 fn renewals_succeed_during_the_alarm_corrupt() {
     let mut net = with_services();
     let alarm = RaisedAlarm { kind: AlarmKind::Corrupt, member: 1 };
