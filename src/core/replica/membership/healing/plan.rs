@@ -308,6 +308,10 @@ impl<'a> Cluster<'a> {
         }
         // One more voter raises the quorum only if their number is odd. Otherwise, even an unsteady one helps.
         let raises_quorum = self.voters().count() % 2 == 1;
+        // The standby may be needed to replace a voter. Three working voters survive a failure, but not beside a dead fourth.
+        if raises_quorum && !self.voters().all(Seat::works) {
+            return None;
+        }
         let successor = if raises_quorum { self.stable_successor() } else { self.successor() };
         Some(Step::promote(successor?, HealingReason::TooFewVoters))
     }
