@@ -308,8 +308,9 @@ impl<'a> Cluster<'a> {
         }
         // One more voter raises the quorum only if their number is odd. Otherwise, even an unsteady one helps.
         let raises_quorum = self.voters().count() % 2 == 1;
-        // The standby may be needed to replace a voter. Three working voters survive a failure, but not beside a dead fourth.
-        if raises_quorum && !self.voters().all(Seat::works) {
+        // A dead voter is replaced before the cluster grows. Three voters survive a failure, but not beside a dead fourth.
+        let grows = self.intended_voters() + 1 < self.healing.size;
+        if raises_quorum && grows && !self.voters().all(Seat::works) {
             return None;
         }
         let successor = if raises_quorum { self.stable_successor() } else { self.successor() };

@@ -134,6 +134,7 @@ fn the_next_step_follows_the_rules() {
         (5, "v v v:silent=30 s", "Demote 3 Silent"),
         (5, "v v v:failed s s", "Demote 3 Silent"),
         (5, "v v v v:silent=2 s", "Vote 5 TooFewVoters"),
+        (4, "v v v:silent=30 s", "Vote 4 TooFewVoters"),
         (4, "v v v l s", ""),
         (3, "v v v l", ""),
         (3, "v v:silent=2 v v", "Demote 2 TooManyVoters"),
