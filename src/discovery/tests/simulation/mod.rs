@@ -307,7 +307,9 @@ impl World {
         let change = self.hosts.iter().find_map(|host| {
             let (id, peer_urls) = (host.data.as_ref()?.id, host.peer_urls());
             let listed = members.get(&id)?;
-            (listed.incarnation == 0 && listed.peer_urls != peer_urls)
+            // Other machines may have restored the same backup.
+            let has_run_as_it = self.owners.get(&id) == Some(&host.key);
+            (has_run_as_it && listed.incarnation == 0 && listed.peer_urls != peer_urls)
                 .then_some(MemberChange::Move { id, peer_urls })
         });
         if let Some(change) = change {
