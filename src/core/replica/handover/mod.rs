@@ -226,17 +226,17 @@ impl Handover {
         // A pause of the process counts as at most half an election timeout.
         let step = now.saturating_sub(self.observed).min(timeout / 2);
         self.observed = now;
+
+        // Time under load counts less. With a higher limit instead, the evidence would suffice as soon as the load ends.
+        let is_loaded = self.last_loaded.is_some_and(|loaded| now < loaded + timeout * 3);
+        let weighted = if is_loaded { step / 10 } else { step };
         let Some(verdict) = compare_standings(node, measured.peers, choice) else {
-            self.evidence = self.evidence.saturating_sub(step);
+            self.evidence = self.evidence.saturating_sub(weighted);
             return None;
         };
 
-        // Under load, the evidence grows slowly. So it does not suddenly suffice when the load ends.
-        let (timeouts, step) = match verdict.reason {
-            HandoverReason::Reach => (2, step),
-            _ if self.last_loaded.is_some_and(|loaded| now < loaded + timeout * 3) => (3, step / 10),
-            _ => (3, step),
-        };
+        let (timeouts, step) =
+            if verdict.reason == HandoverReason::Reach { (2, step) } else { (3, weighted) };
         let needed = timeout * timeouts * (self.attempts + 1);
         self.evidence = (self.evidence + step).min(needed);
         (self.evidence == needed).then_some(verdict)

@@ -143,11 +143,12 @@ impl World {
         self.expect_write(follower, 60);
     }
 
-    /// At first, the load may be the cause, and the next leader would have it too.
+    /// At first, the load may be the cause, and the next leader would have it too. The evidence takes more than
+    /// 30 s, because some pings arrive while the leader runs.
     fn busy_leader_is_throttled(&mut self, leader: usize, follower: usize) {
         self.end_renewals();
         self.time_of(follower, |token| write_v3(token, v3::Command::Grant { id: PINNED_LEASE, ttl: 3 }));
-        for (seconds, stays) in [(10, true), (30, false)] {
+        for (seconds, stays) in [(10, true), (50, false)] {
             for _ in 0..2 * seconds {
                 self.members[leader].paused_until = self.now + 400;
                 for _ in 0..600 {
