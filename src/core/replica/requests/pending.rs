@@ -188,11 +188,11 @@ impl Pending {
         self.lanes[LaneId::Announcements as usize].window.tick(now, period);
     }
 
-    /// While ordinary writes are under way, returns a number that changes whenever the oldest one is answered.
+    /// While ordinary writes are pending, returns a number that changes whenever the oldest one is answered.
     ///
     /// A later one proves nothing: after a broken connection, it can overtake a large write that never gets through.
     pub(crate) fn progress(&self) -> Option<u64> {
-        (self.lanes[LaneId::Ordinary as usize].bytes_under_way > 0).then_some(self.answered_in_order)
+        self.writes.values().any(|write| write.lane == LaneId::Ordinary).then_some(self.answered_in_order)
     }
 
     /// Returns the lowest pending number. All writes below it were answered or failed.
@@ -417,6 +417,15 @@ mod tests {
 
     fn numbers(batch: Option<Batch>) -> Vec<u64> {
         batch.map_or(vec![], |b| b.requests.iter().map(|r| r.number).collect())
+    }
+
+    #[test]
+    fn a_write_still_waits_between_a_new_connection_and_its_next_copy() {
+        let mut pending = Pending::new(3);
+        pending.add(Token(1), body(), Duration::ZERO, MS * 7000).unwrap();
+        assert_eq!(numbers(pending.take_unsent(MS)), [0]);
+        pending.resend_all();
+        assert_eq!(pending.progress(), Some(0));
     }
 
     #[test]
