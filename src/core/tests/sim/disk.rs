@@ -179,6 +179,11 @@ impl Disk {
         &self.checkpoints
     }
 
+    /// The oldest checkpoint that the log continues. A restart uses it if the newest one is damaged.
+    pub fn fallback_checkpoint(&self) -> Option<&State> {
+        self.checkpoints.iter().find(|state| state.applied.index >= self.log.base.index)
+    }
+
     /// Ends all faults. Pending writes complete soon.
     pub fn heal(&mut self, now: u64) {
         (self.slow_until, self.hangs_until, self.next_sync_fails) = (0, 0, false);

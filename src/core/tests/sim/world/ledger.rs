@@ -67,9 +67,9 @@ fn number_in(key: &[u8]) -> Option<u64> {
     std::str::from_utf8(key).ok()?.strip_prefix("/ledger/")?.parse().ok()
 }
 
-/// The writes in the newest checkpoint and in the log.
+/// The writes that any restart finds, in a checkpoint or in the log.
 fn writes_on(disk: &Disk) -> BTreeSet<u64> {
-    let nodes = disk.checkpoints().last().into_iter().flat_map(|state| state.store.nodes());
+    let nodes = disk.fallback_checkpoint().into_iter().flat_map(|state| state.store.nodes());
     let entries = disk.entries().iter().filter(|entry| entry.get_entry_type() == EntryType::EntryNormal);
     let batches = entries.flat_map(|entry| Entry::decode(entry.data.clone()).expect("a valid entry").batches);
     let logged = batches.flat_map(|batch| batch.requests).filter_map(|request| match request.body? {
