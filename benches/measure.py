@@ -3,7 +3,7 @@
 
     benches/measure.py [TABLE...]
 
-All tables take about an hour, on a machine that does nothing else. Needs root on Debian, as tests/install does.
+All tables take two to three hours, on a machine that does nothing else. Needs root on Debian, as tests/install does.
 The output of each benchmark stays in the folder `measurements` of cargo's target directory.
 """
 
@@ -40,9 +40,10 @@ FIRST_BUILD = """
 unset CARGO_TARGET_DIR OPENSSL_NO_VENDOR
 git clone --quiet . "$scratch/quorate"
 cd "$scratch/quorate"
+export CARGO_INSTALL_ROOT=$scratch
 cargo fetch --locked
 rustc --version
-for command in 'cargo build' 'cargo run -- demo' 'cargo test --no-run' 'cargo test'; do
+for command in 'cargo build' 'cargo run -- demo' 'cargo test --no-run' 'cargo test' 'cargo install --locked --path .'; do
     TIMEFORMAT="timed: $command: %0R %0U %0S"
     time $command
 done
@@ -70,6 +71,11 @@ for setting in 256/4096 512/4096 768/4096 1024/1000000; do
     (set -x; python3 benches/memory.py --quorate "$quorate" --limit-mib "${setting%/*}" --value-bytes "${setting#*/}")
 done
 """
+USUAL_FLEET = """
+packaged=$(deploy/package/build.sh --pgo | grep '/dist/quorate$')
+cc -O2 -pthread benches/heartbeat_limit.c -o "$scratch/limit"
+python3 benches/usual_fleet.py --quorate "$quorate" --packaged "$packaged" --limit "$scratch/limit"
+"""
 SECRET = f"""
 "$quorate" cert secret > "$scratch/secret"
 printf '#!/bin/sh\\nETCD_CLUSTER_SECRET_FILE=%q exec %q "$@"\\n' "$scratch/secret" "$quorate" > "$scratch/with-secret"
@@ -93,10 +99,11 @@ MEASUREMENTS = {
     "leases": Measurement(
         "heartbeats.md", tables.heartbeats, network("heartbeats,sizes=10000/20000/40000/60000/100000/200000/300000"), ETCD_V3
     ),
-    "usual-fleet": Measurement("heartbeats.md", tables.usual_fleet, 'python3 benches/usual_fleet.py --quorate "$quorate"', ETCD_V2),
+    "usual-fleet": Measurement("heartbeats.md", tables.usual_fleet, USUAL_FLEET, ETCD_V2),
     "commands": Measurement("calls.md", tables.calls, 'python3 benches/commands.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
     "calls": Measurement("calls.md", tables.calls, f'{PYTHON} benches/calls.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
     "embedded-calls": Measurement("calls.md", tables.embedded_calls, EMBEDDED_CALLS, ETCD_V3),
+    "resume": Measurement("calls.md", tables.resume, f'{PYTHON} benches/resume.py --quorate "$quorate"'),
     "ttl-keys": Measurement("heartbeats.md", tables.heartbeats, network("heartbeats-v2,sizes=10000/100000"), ETCD_V2),
     "region": Measurement("network.md", tables.region, network("cloud"), ETCD_V3),
     "distances": Measurement("network.md", tables.distances, network("five150 leader-slow one-link bulk-follower"), ETCD_V3),

@@ -108,6 +108,11 @@ class Member:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
+    def stop(self) -> None:
+        if self.process:
+            self.process.terminate()
+            self.process.wait()
+
     def kill(self) -> None:
         if self.process:
             self.process.kill()

@@ -187,25 +187,35 @@ def median_ratio(etcd: Sequence[float], quorate: Sequence[float]) -> float:
     return statistics.median(ours / theirs for theirs, ours in zip(etcd, quorate, strict=True))
 
 
-def paired(etcd: Sequence[float], quorate: Sequence[float], form: str) -> tuple[str, str, str]:
-    """The medians of both servers, and their ratio."""
-    return form.format(statistics.median(etcd)), form.format(statistics.median(quorate)), f"{median_ratio(etcd, quorate):.2f}"
-
-
 def usual_fleet(output: str) -> str:
-    def row(title: str, phase: str, name: str, form: str) -> Sequence[str]:
-        etcd, quorate = ([run[phase][name] for run in objects(output) if run["server"] == server] for server in COMPARED[1:])
-        return title, *paired(etcd, quorate, form)
+    servers = ("etcd", "Quorate", "packaged", "limit")
 
-    return table((*COMPARED, "ratio"), [
-        row("CPU time per heartbeat", "plain", "cpu_us", "{:,.0f} µs"),
-        row("written to disk per heartbeat", "plain", "disk_bytes", "{:,.0f} bytes"),
-        row("latency, median", "plain", "median_ms", "{:.2f} ms"),
-        row("latency, 99th percentile", "plain", "p99_ms", "{:.2f} ms"),
+    def row(title: str, phase: str, name: str, form: str) -> Sequence[str]:
+        etcd, *others = ([run[phase][name] for run in objects(output) if run["server"] == server and phase in run] for server in servers)
+        cells = (f"{form.format(statistics.median(other))} ({median_ratio(etcd, other):.2f})" if other else "" for other in others)
+        return title, form.format(statistics.median(etcd)), *cells
+
+    return table((*COMPARED, "Quorate, packaged", "the limit"), [
+        row("CPU time per heartbeat", "open", "cpu_us", "{:,.0f} µs"),
+        row("written to disk per heartbeat", "open", "disk_bytes", "{:,.0f} bytes"),
+        row("latency, median", "open", "median_ms", "{:.2f} ms"),
+        row("latency, 99th percentile", "open", "p99_ms", "{:.2f} ms"),
+        row("CPU time per heartbeat with a new connection", "connect", "cpu_us", "{:,.0f} µs"),
         row("CPU time per second without requests", "idle", "cpu_us", "{:,.0f} µs"),
         row("CPU time per heartbeat with a login", "login", "cpu_us", "{:,.0f} µs"),
         row("latency with a login, median", "login", "median_ms", "{:.2f} ms"),
     ])
+
+
+def resume(output: str) -> str:
+    runs = objects(output)
+    sizes = sorted({run["watchers"] for run in runs})
+
+    def row(api: str) -> Sequence[str]:
+        few, many = ([run[api] for run in runs if run["watchers"] == size] for size in sizes)
+        return api, *(f"{statistics.median(millis):,.0f} ms" for millis in (few, many)), f"{median_ratio(few, many):.1f}"
+
+    return table(("CPU time", *(f"{size:,} watchers" for size in sizes), "ratio"), map(row, ("v3", "v2")))
 
 
 def cost(etcd: Sequence[float], quorate: Sequence[float]) -> str:

@@ -4,7 +4,12 @@
     python3 benches/usual_fleet.py --quorate target/release/quorate
 
 1,000 services repeat `set KEY VALUE --ttl 60` at random moments, on 60 connections to three members. The servers take turns.
-Each run prints one line of JSON.
+Each run prints one line of JSON. It has these phases:
+
+    idle     no requests
+    open     the connections stay open
+    connect  each heartbeat has a new connection, as with etcdctl
+    login    the connections stay open, and each request has a password
 """
 
 import argparse
@@ -19,11 +24,13 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 
 from members import FORM, Member, cluster, optimized, request
+from stopwatch import V2_FLAGS
 
 SERVICES, CONNECTIONS, PASSWORD = 1000, 60, "battery-staple"
 # etcd 3.4 verifies the password of each request, so it cannot serve many more on two cores.
 LOGIN_RATE = 10
 IDLE_SECONDS = 5
+PHASES = ("idle", "open", "connect", "login")
 
 
 class Fleet(contextlib.ExitStack):
@@ -31,7 +38,7 @@ class Fleet(contextlib.ExitStack):
 
     def __init__(self, members: list[Member]) -> None:
         super().__init__()
-        self.members, self.headers = members, {"Content-Type": FORM}
+        self.members, self.headers, self.reconnects = members, {"Content-Type": FORM}, False
         self.free: SimpleQueue[http.client.HTTPConnection] = SimpleQueue()
         for number in range(CONNECTIONS):
             connection = http.client.HTTPConnection("127.0.0.1", members[number % len(members)].port, timeout=10)
@@ -44,6 +51,8 @@ class Fleet(contextlib.ExitStack):
         connection.request("PUT", f"/v2/keys/services/web/{service % SERVICES}", b"value=10.0.0.1%3A80&ttl=60", self.headers)
         response = connection.getresponse()
         body, latency = response.read(), time.perf_counter() - began
+        if self.reconnects:
+            connection.close()
         self.free.put(connection)
         if response.status >= 300:
             raise OSError(f"a heartbeat has failed: {body!r}")
@@ -81,26 +90,47 @@ class Fleet(contextlib.ExitStack):
         return {"cpu_us": micros, "disk_bytes": written, "median_ms": percentiles[49], "p99_ms": percentiles[98]}
 
 
-def run(program: str, flags: list[str], args: argparse.Namespace) -> dict[str, dict[str, float]]:
-    with cluster(program, 3, args.port, flags=flags) as members, Fleet(members) as fleet:
-        list(fleet.threads.map(fleet.heartbeat, range(SERVICES)))
-        figures = {"idle": fleet.idle(), "plain": fleet.measure(args.rate, args.seconds)}
+def measure_phase(fleet: Fleet, phase: str, args: argparse.Namespace) -> dict[str, float]:
+    fleet.reconnects = phase == "connect"
+    if phase == "idle":
+        return fleet.idle()
+    if phase == "login":
         fleet.log_in()
-        return figures | {"login": fleet.measure(LOGIN_RATE, args.seconds / 4)}
+        return fleet.measure(LOGIN_RATE, args.seconds / 4)
+    return fleet.measure(args.rate, args.seconds)
+
+
+def run(server: str, program: str, args: argparse.Namespace) -> dict[str, dict[str, float]]:
+    phases = [phase for phase in PHASES if phase in args.phases and (server, phase) != ("limit", "login")]
+    with cluster(program, 3, args.port, flags=V2_FLAGS if server == "etcd" else ()) as members:
+        with Fleet(members) as fleet:
+            list(fleet.threads.map(fleet.heartbeat, range(SERVICES)))
+            figures = {phase: measure_phase(fleet, phase, args) for phase in phases}
+        if server == "Quorate":
+            # The training of the packages needs this, because a member writes its profile only when it exits.
+            for member in members:
+                member.stop()
+        return figures
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--etcd", default="etcd")
+    parser.add_argument("--quorate-only", dest="etcd", action="store_const", const=None, help="leaves etcd out")
+    parser.add_argument("--packaged", type=optimized, help="also measures this binary of deploy/package/build.sh")
+    parser.add_argument("--limit", help="also measures this build of heartbeat_limit.c")
+    parser.add_argument("--phases", nargs="+", choices=PHASES, default=PHASES)
     parser.add_argument("--rate", type=float, default=50, help="heartbeats per second")
     parser.add_argument("--seconds", type=float, default=20)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--port", type=int, default=12300, help="the first of six ports")
     args = parser.parse_args()
+    servers = {"etcd": args.etcd, "Quorate": args.quorate, "packaged": args.packaged, "limit": args.limit}
     for _ in range(args.rounds):
-        for server, program, flags in (("etcd", args.etcd, ["-enable-v2", "-logger", "zap"]), ("Quorate", args.quorate, [])):
-            print(json.dumps({"server": server} | run(program, flags, args)), flush=True)
+        for server, program in servers.items():
+            if program:
+                print(json.dumps({"server": server} | run(server, program, args)), flush=True)
 
 
 if __name__ == "__main__":
