@@ -50,7 +50,8 @@ cargo_with_flag() {
     CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") cargo_with_commit "$2" --profile dist --target "$host" "${@:3}"
 }
 
-# train SERVER: the compiler makes code that has not run small instead of fast. So this covers both APIs, a secret and a restart.
+# train SERVER: the compiler makes code that has not run small instead of fast. So this covers both APIs, a secret, a restart
+# and rare heartbeats.
 train() {
     local benchmark=(cargo bench --locked --target-dir "$target" --bench cluster -- --quorate-only --out "${1%/*}")
     local advice="the training has failed: try again, or use PROFILE=dist"
@@ -65,6 +66,8 @@ END
     "${benchmark[@]}" --quorate "$1" --quick --faults catch-up || fail "$advice"
     "${benchmark[@]}" --quorate "$1-with-secret" --rounds 1 --seconds 1 --v3 put1,put64,swap64,range64,put64-watched,pages,watchers,leases ||
         fail "$advice"
+    LLVM_PROFILE_FILE=${1%/*}/heartbeats-%m.raw TMPDIR=${1%/*} python3 benches/usual_fleet.py --quorate "$1-with-secret" --quorate-only \
+        --phases open connect --rounds 1 --seconds 10 || fail "$advice"
 }
 
 # The compiler in the PATH need not be rustup's.
@@ -84,7 +87,7 @@ best_profile() {
 
 # Builds both programs into `optimized`.
 build_with_profile() {
-    local profiles=$target/profiles profile
+    local profiles=$target/profiles profile heartbeats
     install_profdata || fail "needs rustup's component llvm-tools, or PROFILE=dist"
     # Old profiles do not match the new build.
     rm -rf "$profiles"
@@ -96,7 +99,9 @@ build_with_profile() {
     mv "$optimized/quorate" "$profiles/quorate"
     train "$profiles/quorate"
 
-    "$profdata" merge --output "$profiles/merged" "$profiles"/*.profraw
+    # With this weight, the code for rare heartbeats counts as hot, so the linker keeps it together.
+    heartbeats=("$profiles"/heartbeats-*.raw)
+    "$profdata" merge --output "$profiles/merged" "$profiles"/*.profraw "${heartbeats[@]/#/--weighted-input=50,}"
     # The name contains a checksum, because cargo only rebuilds when the flag changes, not when the file does.
     profile=$profiles/$(sha256sum "$profiles/merged" | cut -c 1-16).profdata
     mv "$profiles/merged" "$profile"
