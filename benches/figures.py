@@ -93,10 +93,16 @@ def compared(name: str, *first_cells: str) -> tuple[Figure, Figure]:
     return figure(etcd), figure(quorate)
 
 
-def memory_per_service(services: str) -> tuple[Figure, Figure]:
-    """That of etcd and Quorate with this number of leases."""
-    etcd, quorate = (figure(find_rows("leases", server, services)[0][-1]) for server in ("etcd", "Quorate"))
-    return etcd, quorate
+def memory_per_service() -> Row:
+    """That of the largest fleet in which neither server has lost a service."""
+    etcd, quorate = (
+        {services: figure(memory) for services, lost, *_, memory in find_rows("leases", server) if lost == "0"}
+        for server in ("etcd", "Quorate")
+    )
+    if not (common := etcd.keys() & quorate.keys()):
+        sys.exit("the table leases has no fleet that both servers have kept")
+    services = max(common, key=number)
+    return Row("leases", "memory per service", f"{services} services with leases", etcd[services], quorate[services])
 
 
 def latencies(work: str) -> tuple[Figure, Figure]:
@@ -116,7 +122,7 @@ def read_reports() -> dict[str, list[Row]]:
             Row("failures", "write outage", "the leader is killed", *outage),
             Row("v3", "write latency, 99th percentile", "v3, 64 clients", *latencies(puts)),
             Row("usual-fleet", heartbeat, "1,000 services with v2 keys", *compared("usual-fleet", heartbeat)),
-            Row("leases", "memory per service", "20,000 services with leases", *memory_per_service("20,000")),
+            memory_per_service(),
         ],
         "Longer is better": [
             Row("v3", "writes per second", "v3, 64 clients", *compared("v3", puts)),
@@ -132,23 +138,22 @@ def measured_with(name: str) -> tuple[str, str]:
 
 
 def common_machine() -> str:
-    """The table of the README must not mix machines."""
-    machine, *others = {measured_with(name)[1] for name in REPORTS}
+    """The table of the README must not mix versions or machines."""
+    (_, machine), *others = {measured_with(name) for name in REPORTS}
     if others:
-        sys.exit(f"the figures of the README have several machines: run benches/measure.py {' '.join(REPORTS)}")
+        sys.exit(f"the figures of the README have several versions or machines: run benches/measure.py {' '.join(REPORTS)}")
     return machine
 
 
 def readme(groups: dict[str, list[Row]]) -> str:
     """The README with the figures of the reports."""
     rows = (
-        (f"[{row.title}](benches/results/{REPORTS[row.table]}): {row.note}", row.etcd.text, row.quorate.text,
-         measured_with(row.table)[0])
+        (f"[{row.title}](benches/results/{REPORTS[row.table]}): {row.note}", row.etcd.text, row.quorate.text)
         for group in groups.values()
         for row in group
     )
     page = README.read_text(encoding="utf-8")
-    return tables.with_block(page, "figures", tables.table((f"on {common_machine()}", "etcd", "Quorate", "version"), rows))
+    return tables.with_block(page, "figures", tables.table((f"on {common_machine()}", "etcd", "Quorate"), rows))
 
 
 def text(x: float, y: int, content: str, style: str = "label") -> str:

@@ -97,7 +97,7 @@ MEASUREMENTS = {
     "v3": Measurement("v3-api.md", tables.v3, f"{CLUSTER} --rounds 3 --seconds 2 --v3 {V3_WORKS}", ETCD_V3),
     "failures": Measurement("failures.md", tables.failures, f"{CLUSTER} --faults", ETCD_V3),
     "leases": Measurement(
-        "heartbeats.md", tables.heartbeats, network("heartbeats,sizes=10000/20000/40000/60000/100000/200000/300000"), ETCD_V3
+        "heartbeats.md", tables.heartbeats, network("heartbeats,sizes=5000/10000/20000/40000/60000/100000/200000/300000"), ETCD_V3
     ),
     "usual-fleet": Measurement("heartbeats.md", tables.usual_fleet, USUAL_FLEET, ETCD_V2),
     "commands": Measurement("calls.md", tables.calls, 'python3 benches/commands.py --quorate "$quorate" --etcd "$etcd"', ETCD_V3),
