@@ -94,7 +94,7 @@ def compared(name: str, *first_cells: str) -> tuple[Figure, Figure]:
 
 
 def memory_per_service() -> Row:
-    """That of the largest fleet in which neither server has lost a service."""
+    """Compares the memory in the largest fleet in which neither server has lost a service."""
     etcd, quorate = (
         {services: figure(memory) for services, lost, *_, memory in find_rows("leases", server) if lost == "0"}
         for server in ("etcd", "Quorate")

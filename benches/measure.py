@@ -3,7 +3,7 @@
 
     benches/measure.py [TABLE...]
 
-All tables take two to three hours, on a machine that does nothing else. Needs root on Debian, as tests/install does.
+All tables take hours, on a machine that does nothing else. Needs root on Debian, as tests/install does.
 The output of each benchmark stays in the folder `measurements` of cargo's target directory.
 """
 

@@ -3,7 +3,8 @@
 
     target/e2e-venv/bin/python benches/resume.py --quorate target/release/quorate
 
-Each watcher has its own key, and has missed three writes to each key. Each run prints one line of JSON.
+Each watcher has its own key, and all keys were written three times while the watchers were away.
+Each run prints one line of JSON.
 """
 
 import argparse

@@ -99,7 +99,7 @@ build_with_profile() {
     mv "$optimized/quorate" "$profiles/quorate"
     train "$profiles/quorate"
 
-    # With this weight, the code for rare heartbeats counts as hot, so the linker keeps it together.
+    # The other benchmarks make far more requests, so the heartbeats get a higher weight.
     heartbeats=("$profiles"/heartbeats-*.raw)
     "$profdata" merge --output "$profiles/merged" "$profiles"/*.profraw "${heartbeats[@]/#/--weighted-input=50,}"
     # The name contains a checksum, because cargo only rebuilds when the flag changes, not when the file does.
