@@ -12,13 +12,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Backups with the same path take turns. Otherwise a cancelled one could finish late, and replace a newer one.
-static WRITERS: std::sync::Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = std::sync::Mutex::new(BTreeMap::new());
+static WRITERS: parking_lot::Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> =
+    parking_lot::Mutex::new(BTreeMap::new());
 
 /// Returns the lock of a file, however its directory is spelled.
 fn writer_of(path: &Path) -> Arc<Mutex<()>> {
@@ -28,7 +29,7 @@ fn writer_of(path: &Path) -> Arc<Mutex<()>> {
     };
     let path = resolve().unwrap_or_else(|| path.to_owned());
 
-    let mut writers = WRITERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut writers = WRITERS.lock();
     writers.retain(|_, writer| writer.strong_count() > 0);
     let writer = writers.get(&path).and_then(Weak::upgrade).unwrap_or_default();
     writers.insert(path, Arc::downgrade(&writer));

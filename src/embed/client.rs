@@ -7,9 +7,10 @@ use super::v3;
 use crate::server::{Server, ServerHandle};
 use crate::tls::{ClientFiles, log_warning};
 use crate::v2_client;
+use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -126,7 +127,7 @@ impl Client {
     pub(super) fn connection(&self) -> &Connection {
         // The task starts here, because a client can be created outside of a runtime, and can outlive one.
         if let (Connection::Http(client), Some(sync)) = (&self.connection, &self.member_sync) {
-            let mut task = sync.task.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut task = sync.task.lock();
             if task.as_ref().is_none_or(JoinHandle::is_finished) {
                 *task = Some(client.follow_members(sync.given.clone()));
             }

@@ -17,9 +17,10 @@ pub(crate) use lines::{flush, init, parse_level, print_failure};
 #[cfg(feature = "server")]
 pub(crate) use outputs::check_outputs;
 
+use parking_lot::RwLock;
 use std::collections::HashMap;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::sync::{OnceLock, PoisonError, RwLock};
 
 /// Changes the level.
 type LevelSetter = dyn Fn(&str) -> Result<(), String> + Send + Sync;
@@ -47,7 +48,7 @@ pub(crate) fn set_level(level: &str) -> Result<(), String> {
 
 /// Sets the names that later lines contain. Members that were removed keep theirs.
 pub(crate) fn set_names<'a>(members: impl IntoIterator<Item = (u64, &'a str)>) {
-    let mut names = NAMES.write().unwrap_or_else(PoisonError::into_inner);
+    let mut names = NAMES.write();
     let named = members.into_iter().filter(|(_, name)| !name.is_empty());
     let named = named.map(|(id, name)| (format!("{id:x}"), name.to_owned()));
     names.get_or_insert_default().extend(named);
@@ -55,6 +56,6 @@ pub(crate) fn set_names<'a>(members: impl IntoIterator<Item = (u64, &'a str)>) {
 
 /// The name of the member with this hexadecimal ID.
 fn member_name(id: &str) -> Option<String> {
-    let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
+    let names = NAMES.read();
     names.as_ref()?.get(id).cloned()
 }

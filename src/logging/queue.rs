@@ -5,10 +5,11 @@
 
 use super::DROPPED_LINES;
 use crate::system::supervisor;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Size of the lines that may wait for one output, in bytes. That is several thousand lines.
@@ -80,12 +81,12 @@ impl Queue {
             report(lines);
         } else {
             waiting.is_busy = false;
-            drop(self.filled.wait(waiting));
+            self.filled.wait(&mut waiting);
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

@@ -3,9 +3,10 @@
 use crate::member::{Alarm, Durations, Metrics, RangeWatches, Summary};
 use crate::replica::{DiskHealth, Replica};
 use crate::store::v3::Revision;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -50,7 +51,7 @@ impl ServerStats {
         let commit = replica.status().commit;
         let progress = replica.progress().into_iter();
         let lag = progress.map(|(id, matched)| (id, commit.saturating_sub(matched))).collect();
-        *self.lag.lock().unwrap_or_else(PoisonError::into_inner) = lag;
+        *self.lag.lock() = lag;
         self.memory_bytes.store(replica.state().store.memory_bytes(), Ordering::Relaxed);
         let (history, time) = (replica.state().store.revisions(), replica.state().time);
         let oldest = history.iter_from(history.counters().oldest).next();
@@ -163,7 +164,7 @@ impl ServerStats {
     }
 
     fn write_lag(&self, metrics: &mut Metrics, is_gone: impl Fn(u64) -> bool) {
-        let mut lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut lag = self.lag.lock().clone();
         lag.retain(|id, _| !is_gone(*id));
         metrics.gauges(
             "quorate_follower_lag_entries",

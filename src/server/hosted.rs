@@ -8,9 +8,9 @@ use super::launch::Purpose;
 use super::running::Server;
 use super::start::listen::KeptPorts;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -102,7 +102,7 @@ pub(super) async fn await_abandoned_start(data_dir: &Path) {
 }
 
 fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {
-    let mut starts = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut starts = ABANDONED.lock();
     starts.retain(|(_, ended)| !ended.is_cancelled());
     starts.iter().find(|(dir, _)| dir == data_dir).map(|(_, ended)| ended.clone())
 }
@@ -121,7 +121,7 @@ impl<T: Send + 'static> Drop for Start<T> {
         let Some(thread) = self.thread.take() else { return };
         self.cancel.cancel();
         let ended = CancellationToken::new();
-        ABANDONED.lock().unwrap_or_else(PoisonError::into_inner).push((self.data_dir.clone(), ended.clone()));
+        ABANDONED.lock().push((self.data_dir.clone(), ended.clone()));
         let ended = ended.drop_guard();
         self.runtime.spawn(async move {
             if let Ok(Ok((server, rest))) = thread.await {

@@ -7,9 +7,10 @@
 //! Two checkpoints are kept. Before the next one is written, the newest is verified and the older
 //! one is removed, to limit the disk space.
 
+use parking_lot::Mutex;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use super::anchor::Anchor;
 use super::database::{self, Records};
@@ -123,7 +124,7 @@ impl Checkpoints {
         at: LogPosition,
         records: impl Iterator<Item = Record>,
     ) -> Result<(), StorageError> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         if kept.contains(&at) {
             return Ok(());
         }
@@ -176,7 +177,7 @@ impl Checkpoints {
     /// Keeps a snapshot for [`Self::adopt`], and removes the previous one.
     pub(crate) fn set_received(&self, received: Option<ReceivedCheckpoint>) {
         drop(self.take_received_if(|_| true));
-        *self.received.lock().unwrap_or_else(PoisonError::into_inner) = received;
+        *self.received.lock() = received;
     }
 
     /// Like [`Self::save`], but renames the received snapshot. Returns `false` if there is none with this
@@ -184,7 +185,7 @@ impl Checkpoints {
     pub(crate) fn adopt(&self, at: LogPosition, digest: u64) -> Result<bool, StorageError> {
         let received = self.take_received_if(|received| (received.at, received.digest) == (at, digest));
         let Some(received) = received else { return Ok(false) };
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         if !kept.contains(&at) {
             self.remove_older(&mut kept)?;
             crash_point!("incoming.adopting");
@@ -197,12 +198,12 @@ impl Checkpoints {
         &self,
         is_wanted: impl FnOnce(&ReceivedCheckpoint) -> bool,
     ) -> Option<ReceivedCheckpoint> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).take_if(|received| is_wanted(received))
+        self.received.lock().take_if(|received| is_wanted(received))
     }
 
     /// Does the first step of [`Self::save`]. Returns [`Self::oldest_kept`] if that has changed.
     pub(crate) fn keep_only_newest(&self) -> Result<Option<LogPosition>, StorageError> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         let before = kept.first().copied();
         self.remove_older(&mut kept)?;
         Ok(kept.first().copied().filter(|oldest| Some(*oldest) != before))
@@ -285,19 +286,19 @@ impl Checkpoints {
         for (index, path, e) in skipped {
             tracing::error!("checkpoint {index}: {e}");
             damaged.push(self.rename_damaged(&path)?);
-            self.lock().retain(|at| at.index != index);
+            self.kept.lock().retain(|at| at.index != index);
         }
         Ok(found.map(|loaded| LoadedCheckpoint { damaged, ..loaded }))
     }
 
     /// The position of the oldest checkpoint. The log may be compacted up to here.
     pub fn oldest_kept(&self) -> Option<LogPosition> {
-        self.lock().first().copied()
+        self.kept.lock().first().copied()
     }
 
     /// The position of the newest checkpoint.
     pub(crate) fn newest(&self) -> Option<LogPosition> {
-        self.lock().last().copied()
+        self.kept.lock().last().copied()
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -374,10 +375,6 @@ impl Checkpoints {
         fs::rename(path, &aside).context("renaming a damaged checkpoint", path)?;
         files::sync_dir(&self.dir)?;
         Ok(aside)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<LogPosition>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

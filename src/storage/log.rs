@@ -2,9 +2,10 @@
 //!
 //! The fsync of the log is the only disk write that must complete before a request is acknowledged.
 
+use parking_lot::Mutex;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
@@ -112,15 +113,15 @@ impl Log {
         for cut in files_with_suffix(&self.dir, CUT_SUFFIX) {
             files::remove(&cut)?;
         }
-        let batch = self.lock().meta.batch;
-        self.lock().synced.save(batch);
+        let batch = self.state.lock().meta.batch;
+        self.state.lock().synced.save(batch);
         self.check_health()?;
         self.remove_stale_entries()
     }
 
     /// Returns the range of the entries, and the hard state.
     pub fn summary(&self) -> LogSummary {
-        let LogMeta { base, last, hard_state, .. } = self.lock().meta.clone();
+        let LogMeta { base, last, hard_state, .. } = self.state.lock().meta.clone();
         LogSummary { base, last, hard_state }
     }
 
@@ -224,7 +225,7 @@ impl Log {
         hard_state: Option<&HardState>,
         sync: bool,
     ) -> Result<(), StorageError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let nothing_new = entries.is_empty() && hard_state.is_none();
         if nothing_new && !(sync && state.unsynced) {
             return self.check_health();
@@ -247,7 +248,7 @@ impl Log {
     /// All checkpoints must contain the effects of these entries. Does nothing if the entries are
     /// already removed. Fails if `base` is after the last entry.
     pub fn compact(&self, base: LogPosition) -> Result<(), StorageError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if base.index <= state.meta.base.index {
             return self.check_health();
         }
@@ -269,7 +270,7 @@ impl Log {
     /// The commit index can be that of later entries, which are not written yet. The log then records
     /// `base` as committed, and the next append must contain the hard state again.
     pub fn reset(&self, base: LogPosition, hard_state: &HardState) -> Result<(), StorageError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut batch = LogBatch::default();
         if let Some(last) = self.engine.last_index(REGION) {
             batch.add_command(REGION, Command::Compact { index: last.strict_add(1) });
@@ -317,7 +318,7 @@ impl Log {
     /// Removes compacted entries that the engine has recovered from old files. If there were a gap
     /// between them and the log, the engine would panic at the next append.
     fn remove_stale_entries(&self) -> Result<(), StorageError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let meta = state.meta.clone();
         // If the log is empty, all entries of the engine are stale, also those after the base.
         let last_stale =
@@ -376,10 +377,6 @@ impl Log {
     fn invalid(&self, reason: String) -> StorageError {
         let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, reason);
         StorageError::Io { operation: "writing the log in", path: self.dir.clone(), source }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[cfg(test)]

@@ -17,12 +17,13 @@
 //! also write this metadata. On a journaling file system, it then also writes the metadata changes
 //! of other programs.
 
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use rustix::fs::{AtFlags, Mode, OFlags, openat, renameat, unlinkat};
@@ -60,7 +61,7 @@ impl Health {
     }
 
     pub(crate) fn last_read(&self) -> Option<PathBuf> {
-        self.last_read.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_read.lock().clone()
     }
 
     /// Fails if an fsync has failed.
@@ -137,7 +138,7 @@ impl FileSystem for LogFileSystem {
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<Self::Reader> {
-        *self.health.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.path.clone());
+        *self.health.last_read.lock() = Some(file.path.clone());
         Ok(LogFileReader { file, position: 0 })
     }
 

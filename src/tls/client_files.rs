@@ -7,12 +7,13 @@ use super::authorities::Authorities;
 use super::config::TlsFiles;
 use super::error::TlsError;
 use super::files::Files;
+use parking_lot::Mutex;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The files of a client. It uses their latest valid content.
 pub(crate) struct ClientFiles {
@@ -61,7 +62,7 @@ impl ClientFiles {
     }
 
     fn with_latest<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         // A pipe has its content only once, and reading it again could block.
         if state.files.are_regular() {
             let changed = state.files.read_changed(&self.paths);

@@ -14,9 +14,10 @@ use crate::net::resolver;
 use crate::net::target_member::{self, Addressee};
 use crate::tls::{ClientTls, log_warning};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use reqwest::{StatusCode, Url};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Upper bound of a response's body, in bytes. Protects the client's memory from a broken server.
@@ -163,10 +164,10 @@ impl Transport {
                 }
                 Ok(response) => {
                     if has_choice && request.is_sent_once() {
-                        *self.last_write() = Some((endpoint.clone(), sent));
+                        *self.last_write.lock() = Some((endpoint.clone(), sent));
                     }
                     if !response.body.is_empty() {
-                        *self.dropped() = None;
+                        *self.dropped.lock() = None;
                     } else if request.long_poll && response.unfinished.is_none() {
                         // A member ends a watch without an event when it stops or is cut off.
                         self.on_dropped(&response.endpoint, sent);
@@ -205,7 +206,7 @@ impl Transport {
     /// Returns why a member would probably not serve a write: it does not answer a linearizable read.
     async fn check(&self, endpoint: &Url) -> Result<Option<EndpointError>, Error> {
         let is_recent = |(url, sent): &(Url, Instant)| url == endpoint && sent.elapsed() < CHECK_VALIDITY;
-        if self.last_write().as_ref().is_some_and(is_recent) {
+        if self.last_write.lock().as_ref().is_some_and(is_recent) {
             return Ok(None);
         }
         let read =
@@ -217,14 +218,6 @@ impl Transport {
         })
     }
 
-    fn last_write(&self) -> MutexGuard<'_, Option<(Url, Instant)>> {
-        self.last_write.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn dropped(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.dropped.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Handles a connection that the endpoint with this name has ended early. Returns whether the client stays there.
     ///
     /// A given endpoint gets a second chance before a learned one, which may lead to an etcd of another site. All
@@ -233,7 +226,7 @@ impl Transport {
         let urls = self.endpoints.urls();
         let stays = urls.iter().any(|url| endpoint_name(url) == name && self.endpoints.is_given(url))
             && urls.iter().any(|url| !self.endpoints.is_given(url))
-            && sent <= *self.dropped().get_or_insert_with(Instant::now);
+            && sent <= *self.dropped.lock().get_or_insert_with(Instant::now);
         if !stays {
             self.leave(name);
         }

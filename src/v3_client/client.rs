@@ -13,8 +13,9 @@ use crate::net::target_member;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client::{Endpoints, FOLLOW_INTERVAL};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use reqwest::Url;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -171,7 +172,7 @@ impl Client {
     ///
     /// Each call does this, because a client can outlive its runtime.
     fn follow_members(self: &Arc<Self>) {
-        let mut task = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = self.follower.lock();
         if !self.members.settings.follows_members || task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }

@@ -31,10 +31,11 @@ use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustix::net::sockopt;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -231,7 +232,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     stream.attach();
     let cell = WatchCell::default();
     let upgrade = Mutex::new(None);
-    let upgrade = || upgrade.lock().unwrap_or_else(PoisonError::into_inner);
+    let upgrade = || upgrade.lock();
     let service = service_fn(|request| {
         let in_flight = state.begin_request();
         let cell = cell.for_request(&request);

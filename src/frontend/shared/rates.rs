@@ -2,8 +2,9 @@
 
 use crate::member::{BackendError, Metrics};
 use crate::replica::UserLimit;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const BURST: Duration = Duration::from_secs(1);
@@ -82,7 +83,7 @@ impl Account {
 
 impl Rates {
     fn accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn write_metrics(&self, metrics: &mut Metrics, users: &BTreeMap<String, UserLimit>) {

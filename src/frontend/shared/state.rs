@@ -5,9 +5,10 @@ use super::affinity::Affinity;
 use super::back_off::BackOff;
 use super::client_memory::{ClientMemory, Waits};
 use crate::member::shares::{ClientId, Group};
+use parking_lot::Mutex;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 use tokio::sync::SetOnce;
 
@@ -191,12 +192,12 @@ impl ConnectionState {
     /// Describes the request in flight. `name` is its key, or empty.
     pub(crate) fn describe_request(&self, kind: &'static str, name: &[u8], started: Instant) {
         let request = RunningRequest::new(kind, name, started);
-        *self.0.request.lock().unwrap_or_else(PoisonError::into_inner) = request;
+        *self.0.request.lock() = request;
     }
 
     /// The request in flight, unless it is a watch.
     pub(crate) fn running(&self) -> Option<RunningRequest> {
-        let request = || self.0.request.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let request = || self.0.request.lock().clone();
         (self.phase() == Phase::Responding).then(request)
     }
 
@@ -207,7 +208,7 @@ impl ConnectionState {
         if header.len() > KEPT_BYTES_MAX {
             return Arc::new(Credentials::parse(header));
         }
-        let mut last = self.0.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.credentials.lock();
         match &*last {
             Some(credentials) if credentials.are_from(header) => Arc::clone(credentials),
             _ => Arc::clone(last.insert(Arc::new(Credentials::parse(header)))),

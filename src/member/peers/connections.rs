@@ -12,9 +12,10 @@ use crate::transport::{self, PeerStats, RoundTrips, StatusAnswer, Survey, Transp
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The other members.
@@ -41,7 +42,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn start(&self, transport: Transport) {
-        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let list = self.list.lock();
         transport.set_peers_with_optional(list.urls.clone(), &list.optional);
         self.transport.store(Some(Arc::new(transport)));
     }
@@ -52,7 +53,7 @@ impl Peers {
     }
 
     pub(crate) fn set_peers(&self, peers: PeerList) {
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.list.lock();
         *list = peers;
         if let Some(transport) = &*self.transport.load() {
             transport.set_peers_with_optional(list.urls.clone(), &list.optional);

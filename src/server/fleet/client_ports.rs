@@ -9,9 +9,10 @@ use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
 use crate::tls::{Socket, TlsPort};
 use futures_util::future::{select_all, select_ok, try_join_all};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -133,7 +134,7 @@ impl ClientPorts {
     /// Whether the client ports of a path accept connections. The answer of the member has shown that for a tunnel.
     async fn probe(&self, path: &ClientPath) -> bool {
         let last =
-            self.last_probe().as_ref().filter(|probe| probe.path == *path).map(|probe| probe.passed_at);
+            self.last_probe.lock().as_ref().filter(|probe| probe.path == *path).map(|probe| probe.passed_at);
         if last.flatten().is_some_and(|passed_at| passed_at.elapsed() < self.election_timeout / 2) {
             return true;
         }
@@ -144,12 +145,9 @@ impl ClientPorts {
         if let Some(reason) = result.as_ref().err().filter(|_| last != Some(None)) {
             tracing::warn!(urls = ?path.urls(), reason, "cannot forward clients to a member");
         }
-        *self.last_probe() = Some(Probe { path: path.clone(), passed_at: result.is_ok().then(Instant::now) });
+        *self.last_probe.lock() =
+            Some(Probe { path: path.clone(), passed_at: result.is_ok().then(Instant::now) });
         result.is_ok()
-    }
-
-    fn last_probe(&self) -> MutexGuard<'_, Option<Probe>> {
-        self.last_probe.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Connects to a member, for a client with this scheme.

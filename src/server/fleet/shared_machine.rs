@@ -3,7 +3,8 @@
 use crate::fleet::{Machine, Settings};
 use crate::member::handle::Handle;
 use crate::server::config::Config;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -32,7 +33,7 @@ impl SharedMachine {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.machine.lock()
     }
 
     /// Keeps the addresses that a member knows, for the time in which it cannot serve.
