@@ -79,7 +79,7 @@ fn a_token_belongs_to_the_cluster_of_its_founders_or_to_one_that_claimed_it() {
     assert_eq!(owner(&[("9", present), a]), Some((9, 0, "http://c:1".to_owned())));
 
     let claimed = registry(2, vec![node("9", present, 1)]);
-    assert!(matches!(claimed.progress(ME), Err(DiscoveryError::Full { .. })));
+    std::assert_matches!(claimed.progress(ME), Err(DiscoveryError::Full { .. }));
 }
 
 #[test]
@@ -340,7 +340,7 @@ async fn joining_fails_if_the_service_is_unreachable() {
 
     let unknown = "http://no-such-host.invalid/v2/keys/t".to_owned();
     let error = join_with(&request(unknown), None, timing, || ()).await.unwrap_err();
-    assert!(matches!(error, DiscoveryError::Unreachable { .. }), "{error}");
+    std::assert_matches!(error, DiscoveryError::Unreachable { .. });
 }
 
 #[tokio::test]
@@ -380,7 +380,7 @@ async fn joining_fails_if_the_size_is_invalid_or_missing() {
     for size in ["0", "-1", "many"] {
         let (url, server) = scripted(vec![size_is(size)]).await;
         let error = join_with(&request(url), None, fast(), || ()).await.unwrap_err();
-        assert!(matches!(&error, DiscoveryError::SizeBad { size: shown, .. } if shown == size), "{error}");
+        std::assert_matches!(&error, DiscoveryError::SizeBad { size: shown, .. } if shown == size);
         server.abort();
     }
     let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/token/_config","index":5}"#;

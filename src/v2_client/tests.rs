@@ -248,13 +248,13 @@ async fn a_write_that_may_have_arrived_is_not_repeated() {
             client().await.create_in_order("k", "v", None).await,
             client().await.delete("k", &DeleteOptions::default()).await,
         ] {
-            assert!(matches!(outcome, Err(Error::Uncertain(_))), "{outcome:?}");
+            std::assert_matches!(outcome, Err(Error::Uncertain(_)));
         }
         for outcome in [
             client().await.set("k", "v", &SetOptions::default()).await,
             client().await.update("k", "v", None).await,
         ] {
-            assert!(matches!(&outcome, Err(Error::Cluster(failures)) if failures.len() == 1), "{outcome:?}");
+            std::assert_matches!(&outcome, Err(Error::Cluster(failures)) if failures.len() == 1);
         }
         assert_eq!(server.lines(), [""; 0]);
     }
@@ -281,7 +281,7 @@ async fn an_endpoint_that_has_failed_is_not_asked_again_at_once() {
     for replies in [&[FOUND, Close], &[FOUND, NO_LEADER]] {
         let failing = Server::start(replies).await;
         let client = builder().build([&failing.url, &server.url]).unwrap();
-        assert!(matches!(client.create("k", "v", None).await, Err(Error::Uncertain(_))));
+        std::assert_matches!(client.create("k", "v", None).await, Err(Error::Uncertain(_)));
         client.create("k", "v", None).await.unwrap();
         assert_eq!(failing.lines().len(), 2);
     }
@@ -290,7 +290,7 @@ async fn an_endpoint_that_has_failed_is_not_asked_again_at_once() {
     let per_request = builder().timeout(short).build(urls).unwrap();
     // A busy machine can also delay the second server beyond the timeout.
     let created = per_request.create("k", "v", None).await;
-    assert!(matches!(created, Ok(_) | Err(Error::Uncertain(_))), "{created:?}");
+    std::assert_matches!(created, Ok(_) | Err(Error::Uncertain(_)));
     let per_call = builder().total_timeout(short).build(urls).unwrap();
     assert_eq!(per_call.get("a", &get()).await, Err(Error::Timeout));
     for client in [per_request, per_call] {
@@ -353,7 +353,7 @@ async fn the_errors_of_keys_and_members_requests_are_decoded() {
     assert_eq!((error.api_code(), error.to_string().as_str()), (Some(100), "100: Key not found (/a) [7]"));
     let error = client.member_add(&["http://h:1".to_owned()]).await.unwrap_err();
     assert_eq!(error, Error::Refused { status: 409, message: "membership: peerURL exists".to_owned() });
-    assert!(matches!(client.get("a", &get()).await, Err(Error::InvalidResponse { .. })));
+    std::assert_matches!(client.get("a", &get()).await, Err(Error::InvalidResponse { .. }));
     assert_eq!(server.seen.lock().unwrap()[1].1, r#"{"peerURLs":["http://h:1"]}"#);
 }
 
@@ -366,7 +366,7 @@ async fn redirects_keep_method_and_body() {
     assert_eq!(seen[1], ("PUT /v2/keys/elsewhere?x=y".to_owned(), "value=v".to_owned()));
     let looping = Server::start(&[Answer(307, "Location: /v2/keys/k\r\n", "")]).await;
     let outcome = builder().build([&looping.url]).unwrap().get("k", &get()).await;
-    assert!(matches!(outcome, Err(Error::Cluster(_))), "{outcome:?}");
+    std::assert_matches!(outcome, Err(Error::Cluster(_)));
     assert_eq!(looping.lines().len(), 11);
 }
 
@@ -465,7 +465,7 @@ async fn all_formats_of_version_and_health_are_decoded() {
     for healthy in [true, false, true] {
         assert_eq!(client.health(&server.url).await, Ok(healthy));
     }
-    assert!(matches!(client.health(&server.url).await, Err(Error::InvalidResponse { .. })));
+    std::assert_matches!(client.health(&server.url).await, Err(Error::InvalidResponse { .. }));
     assert!(
         matches!(client.health(&dead_endpoint().await).await, Err(Error::Cluster(failures)) if failures.len() == 1)
     );
@@ -474,7 +474,7 @@ async fn all_formats_of_version_and_health_are_decoded() {
 #[test]
 fn invalid_endpoints_are_rejected() {
     for bad in ["", "ftp://h:1", "http://", "http://[::1", "http://h:99999"] {
-        assert!(matches!(Client::new([bad]), Err(Error::InvalidEndpoint { .. })), "{bad}");
+        std::assert_matches!(Client::new([bad]), Err(Error::InvalidEndpoint { .. }), "{bad}");
     }
     assert_eq!(Client::new([""; 0]).unwrap_err(), Error::NoEndpoints);
     let client = Client::new(["h", "https://h:2/base/"]).unwrap();
@@ -485,7 +485,7 @@ fn invalid_endpoints_are_rejected() {
 async fn a_failed_https_connection_does_not_panic() {
     let address = dead_endpoint().await.replace("http://", "https://");
     let outcome = builder().build([address]).unwrap().get("a", &get()).await;
-    assert!(matches!(outcome, Err(Error::Cluster(_) | Error::InvalidConfig(_))), "{outcome:?}");
+    std::assert_matches!(outcome, Err(Error::Cluster(_) | Error::InvalidConfig(_)));
 }
 
 #[tokio::test]
@@ -497,7 +497,7 @@ async fn the_file_of_a_certificate_may_lack_its_last_newline() {
     let client = client.identity_pem(read("client.crt").trim_end(), read("client.key"));
     let endpoint = dead_endpoint().await.replace("http://", "https://");
     let error = client.build([endpoint]).unwrap().get("a", &get()).await.unwrap_err();
-    assert!(matches!(error, Error::Cluster(_)), "{error}");
+    std::assert_matches!(error, Error::Cluster(_));
 }
 
 #[tokio::test]

@@ -116,9 +116,9 @@ fn a_full_cluster_tells_a_member_that_it_was_removed() {
     let healing = Some(Healing { members_max: 0, ..Healing::off(3) });
     let door = Door { removed: &removed, healing, ..door(&members, Lineage::default(), true) };
     let [removed, dropped] = [9, 8].map(|id| JoinRequest { id, incarnation: 1, ..request() });
-    assert!(matches!(door.answer_at_once(&dropped), Some(Verdict::Full { .. })));
+    std::assert_matches!(door.answer_at_once(&dropped), Some(Verdict::Full { .. }));
     assert_eq!(door.answer_at_once(&removed), None);
-    assert!(matches!(door.judge(&removed), Judgement::Answer(Verdict::Refused { .. })));
+    std::assert_matches!(door.judge(&removed), Judgement::Answer(Verdict::Refused { .. }));
 }
 
 #[test]
@@ -169,9 +169,9 @@ fn a_leader_asks_the_machines_of_its_list_that_do_not_follow_it() {
     // It has not run for a minute, so it may have been deposed.
     for seconds in [54, 56, 58] {
         let action = machine.step(Duration::from_secs(seconds), Event::Woke(Some(own.clone())));
-        assert!(matches!(action, Action::Pause(_)), "{action:?}");
+        std::assert_matches!(action, Action::Pause(_));
     }
-    assert!(matches!(machine.step(now, Event::Woke(Some(own))), Action::ReadToken { .. }));
+    std::assert_matches!(machine.step(now, Event::Woke(Some(own))), Action::ReadToken { .. });
     let Action::Ask(question) = machine.step(now, Event::Token(Ok(Token::Open))) else {
         panic!("it does not ask")
     };
@@ -180,10 +180,10 @@ fn a_leader_asks_the_machines_of_its_list_that_do_not_follow_it() {
     let members = BTreeMap::new();
     let other = door(&members, at(&[SECOND], 10, 2), true);
     let answer = Box::new(other.answer(&question.request, other.answer_at_once(&question.request).unwrap()));
-    assert!(matches!(
+    std::assert_matches!(
         machine.step(now, Event::Answered { url: "b".into(), answer, paths: BTreeMap::new() }),
         Action::ReportSplit(1)
-    ));
+    );
 }
 
 #[test]
@@ -237,6 +237,6 @@ fn a_machine_that_has_given_way_asks_the_survivor_and_founds_nothing() {
     let all_are_empty =
         || Event::Unanswered(NoAnswer { empty: vec!["a".into(), "b".into()], ..NoAnswer::default() });
     for event in [all_are_empty(), Event::Woke(None), all_are_empty()] {
-        assert!(matches!(machine.step(Duration::ZERO, event), Action::Pause(_) | Action::Ask(_)));
+        std::assert_matches!(machine.step(Duration::ZERO, event), Action::Pause(_) | Action::Ask(_));
     }
 }

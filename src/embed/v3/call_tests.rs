@@ -102,6 +102,6 @@ async fn a_write_whose_response_is_too_large_for_the_client_may_have_been_applie
         }
     });
     let (read, write) = (client.get("a").await.unwrap_err(), client.put("a", "b").await.unwrap_err());
-    assert!(matches!(read, Error::Invalid(_)), "{read:?}");
-    assert!(matches!(&write, Error::MaybeApplied(text) if text.contains("too large")), "{write:?}");
+    std::assert_matches!(read, Error::Invalid(_));
+    std::assert_matches!(&write, Error::MaybeApplied(text) if text.contains("too large"));
 }

@@ -372,5 +372,5 @@ fn an_index_that_would_overflow_is_damage() {
     use crate::proto::state::Head;
     let head = Record { body: Some(Body::Head(Head { store_index: u64::MAX - 1, ..Head::default() })) };
     let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default());
-    assert!(matches!(loaded, Err(BackupError::Damaged { .. })));
+    std::assert_matches!(loaded, Err(BackupError::Damaged { .. }));
 }

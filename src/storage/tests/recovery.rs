@@ -146,7 +146,7 @@ fn a_snapshot_that_cannot_be_read_once_is_kept() {
     fs::remove_file(&database).unwrap();
     fs::create_dir(&database).unwrap();
     let error = recovered(dir.path()).unwrap_err();
-    assert!(matches!(error, StorageError::Unreadable { .. }), "{error:?}");
+    std::assert_matches!(error, StorageError::Unreadable { .. });
     fs::remove_dir(&database).unwrap();
     fs::write(&database, content).unwrap();
     assert_eq!(recovered(dir.path()).unwrap().checkpoint, Some((at(40, 3), state(at(40, 3), 2))));
@@ -202,7 +202,7 @@ fn a_log_that_contradicts_the_checkpoint_is_rejected_with_a_remedy() {
         let storage = member(dir.path());
         damage(dir.path(), &storage);
         let error = crash(dir.path()).unwrap_err();
-        assert!(matches!(error, StorageError::Corrupt { .. }), "{error:?}");
+        std::assert_matches!(error, StorageError::Corrupt { .. });
         let text = error.to_string();
         assert!(text.contains(expected), "{text}");
         assert!(text.contains("add it again"), "{text}");
@@ -216,7 +216,7 @@ fn the_checkpoint_of_another_cluster_is_rejected() {
     fs::remove_file(dir.path().join("member/identity")).unwrap();
     DataDir::open(dir.path()).unwrap().create_identity(&identity(0xbad)).unwrap();
     let error = crash(dir.path()).unwrap_err();
-    assert!(matches!(error, StorageError::Unusable { .. }), "{error:?}");
+    std::assert_matches!(error, StorageError::Unusable { .. });
     assert!(error.to_string().contains("cluster c1"), "{error}");
 }
 
@@ -263,7 +263,7 @@ fn a_check_reports_damaged_files() {
 fn a_check_of_a_running_member_fails() {
     let dir = tempfile::tempdir().unwrap();
     let _data_dir = DataDir::open(dir.path()).unwrap();
-    assert!(matches!(check(dir.path()), Err(StorageError::Locked { .. })));
+    std::assert_matches!(check(dir.path()), Err(StorageError::Locked { .. }));
 }
 
 #[test]

@@ -30,7 +30,11 @@ async fn a_watch_ends_when_the_client_closes_the_connection_or_finishes_sending(
                 client.write_all(pipelined.as_bytes()).await.unwrap();
                 if finish_only {
                     client.shutdown().await.unwrap();
-                    assert!(matches!(status(&read_to_end(&mut client).await), "200" | "none"), "{request}");
+                    std::assert_matches!(
+                        status(&read_to_end(&mut client).await),
+                        "200" | "none",
+                        "{request}"
+                    );
                 } else {
                     drop(client);
                 }
@@ -91,7 +95,7 @@ async fn unused_connections_make_room_for_others() {
     let (mut oldest, mut second) = (server.connect_from(2).await, server.connect_from(2).await);
     eventually("a slot", async || {
         let response = server.get("/version").await;
-        assert!(matches!(status(&response), "200" | "503"), "{response}");
+        std::assert_matches!(status(&response), "200" | "503", "{response}");
         status(&response) == "200"
     })
     .await;

@@ -104,7 +104,7 @@ async fn stay_registered(v3: &v3::Client) -> Result<(), Error> {
     assert!(found().await.is_some());
     successor.stop().await?;
     assert_eq!(found().await, None);
-    assert!(matches!(v3.register("", "", LONG).await, Err(Error::Invalid(_))));
+    std::assert_matches!(v3.register("", "", LONG).await, Err(Error::Invalid(_)));
     Ok(())
 }
 
@@ -241,13 +241,13 @@ async fn take_turns_with_v2(v2: &Client) -> Result<(), Error> {
 
 async fn as_quorate(client: &Client) -> Result<(), Error> {
     take_turns_with_v2(client).await?;
-    let invalid = |result: Result<(), Error>| assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
+    let invalid = |result: Result<(), Error>| std::assert_matches!(result, Err(Error::Invalid(_)));
     invalid(client.set("/large", "x".repeat(1_600_000)).await.map(drop));
     invalid(client.set("/large", "%".repeat(600_000)).await.map(drop));
     invalid(client.add_member(["127.0.0.1:1"]).await.map(drop));
     invalid(client.update_member(client.leader().await?.id, ["127.0.0.1:1"]).await);
     invalid(client.new_discovery_url(0).await.map(drop));
-    assert!(matches!(client.promote_member(1).await, Err(Error::NotFound(_))));
+    std::assert_matches!(client.promote_member(1).await, Err(Error::NotFound(_)));
 
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let url = client.new_discovery_url(1).await?;

@@ -43,7 +43,7 @@ async fn a_failed_disk_is_visible_and_spares_the_host() {
     let fail = async {
         fs::write(&faults, "sync 5 0 /member/log/").unwrap();
         assert!(server.client().set("/k", "v").await.is_err());
-        assert!(matches!(server.health(), Err(Error::Stopped(_))));
+        std::assert_matches!(server.health(), Err(Error::Stopped(_)));
     };
     wait_for("the end of all calls", expect_end(&server.client(), StopCause::Disk, fail)).await;
     for _ in 0..20 {

@@ -50,9 +50,9 @@ async fn a_handle_says_what_its_start_waits_for_and_can_end_it() {
         let member = Server::spawn(first.clone());
         let names_others = |text: &str| text.contains("needs all machines of the list");
         eventually("the reason", async || member.waits_for().is_some_and(|text| names_others(&text))).await;
-        assert!(matches!(member.health(), Err(Error::Unavailable(text)) if names_others(&text)));
+        std::assert_matches!(member.health(), Err(Error::Unavailable(text)) if names_others(&text));
         assert_eq!((member.start_kind(), member.metrics().await), (None, String::new()));
-        assert!(matches!(member.plan_recovery().await, Err(RecoverError::Refused(_))));
+        std::assert_matches!(member.plan_recovery().await, Err(RecoverError::Refused(_)));
         let (v3, clone) = (member.client().v3(), member.clone());
         assert!(matches!(v3.put("/k", "").await, Err(Error::Unavailable(_))) && !v3.is_stopped());
 
@@ -60,7 +60,7 @@ async fn a_handle_says_what_its_start_waits_for_and_can_end_it() {
             tokio::join!(v3.register("/k", "", LONG), clone.ended(), member.leave())
         })
         .await;
-        assert!(matches!(registered, Err(Error::Stopped(_))), "{registered:?}");
+        std::assert_matches!(registered, Err(Error::Stopped(_)));
         assert!(ended.is_ok() && matches!(left, Err(LeaveError::StillMember(_))), "{ended:?} {left:?}");
         assert!(v3.is_stopped() && member.waits_for().is_none());
     }
@@ -84,7 +84,7 @@ async fn a_shutdown_ends_the_calls_of_all_clones_and_does_not_count_as_leaving()
     let shutdown = async { member.clone().shutdown().await.unwrap() };
     wait_for("the shutdown", expect_end(&member.client(), StopCause::Shutdown, shutdown)).await;
     assert_eq!((member.ended().await, member.shutdown().await), (Ok(()), Ok(())));
-    assert!(matches!(member.leave().await, Err(LeaveError::StillMember(_))));
+    std::assert_matches!(member.leave().await, Err(LeaveError::StillMember(_)));
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ fn a_handle_outlives_its_runtime_while_the_start_waits() {
         member
     });
     drop(runtime);
-    assert!(matches!(member.health(), Err(Error::Stopped(_))));
+    std::assert_matches!(member.health(), Err(Error::Stopped(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,7 +191,7 @@ async fn clients_registrations_and_views_outlast_a_recovery_but_locks_and_watche
     assert!(survivor.recoveries() == 1 && !leadership.is_held() && !lock.is_held() && !v3.is_stopped());
     wait_for("the losses", async { tokio::join!(leadership.lost(), lock.lost()) }).await;
     v3.put("/later", "written").await.unwrap();
-    assert!(matches!(wait_for("the end of the watch", watch.next()).await, Some(Err(_))));
+    std::assert_matches!(wait_for("the end of the watch", watch.next()).await, Some(Err(_)));
     until(&mut old, |view| !view.is_stale() && view.current().len() == 2).await;
     until(&mut new, |view| !view.is_stale() && view.current().len() == 2).await;
 

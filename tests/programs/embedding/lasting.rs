@@ -31,7 +31,7 @@ async fn lasting_calls_wait_for_a_member_that_is_down() {
     let v3 = v2.v3();
     v3.put("/old/k", "").await.unwrap();
     server.process.kill();
-    assert!(matches!(v3.lock("/lock", LONG).await, Err(Error::Unavailable(_))));
+    std::assert_matches!(v3.lock("/lock", LONG).await, Err(Error::Unavailable(_)));
 
     let mut calls = Box::pin(async {
         let keys = || Keys::prefix("/old/");
@@ -62,7 +62,7 @@ async fn lasting_calls_wait_for_space_that_a_transaction_frees() {
     let (v2, v3) = (server.client(), server.client().v3());
     v3.put("/jobs/waiting/0", vec![0; 50_000]).await.unwrap();
     // A job that frees space must learn that it gets no lock.
-    assert!(matches!(v3.lock("/lock", LONG).await, Err(Error::NoSpace(_))));
+    std::assert_matches!(v3.lock("/lock", LONG).await, Err(Error::NoSpace(_)));
     assert!(timeout(MOMENT, v3.register("/s/abandoned", "", LONG)).await.is_err());
 
     let mut calls = Box::pin(write_lasting_keys(&v2));
@@ -84,6 +84,6 @@ async fn an_error_that_cannot_pass_ends_a_lasting_call() {
         wait_for("an error", v3.campaign("/d", &large, LONG)).await.map(drop),
         wait_for("an error", v3.follow("")).await.map(drop),
     ] {
-        assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
+        std::assert_matches!(result, Err(Error::Invalid(_)));
     }
 }

@@ -21,9 +21,9 @@ async fn a_start_that_has_failed_or_was_cancelled_can_be_repeated_at_once() {
     for _ in 0..3 {
         let unknown = format!("{}/{:032}", registry.client_urls()[0], 1);
         let failed = Server::start(own.clone().discovery(unknown)).await;
-        assert!(matches!(failed, Err(StartError::Discovery(_))), "{failed:?}");
+        std::assert_matches!(failed, Err(StartError::Discovery(_)));
         let failed = Server::start(own.clone().restore("/dev/null")).await;
-        assert!(matches!(failed, Err(StartError::Backup(_))), "{failed:?}");
+        std::assert_matches!(failed, Err(StartError::Backup(_)));
     }
     let waiting = own.clone().discovery(registry.client().new_discovery_url(3).await.unwrap());
     assert!(tokio::time::timeout(Duration::from_millis(300), Server::start(waiting)).await.is_err());
@@ -74,11 +74,11 @@ async fn a_shutdown_deletes_registrations_and_candidates_and_waits_for_owners() 
     };
     let program = async {
         let waited = v3.lock("/d", LONG).await;
-        assert!(matches!(waited, Err(Error::Stopped(_))), "{waited:?}");
+        std::assert_matches!(waited, Err(Error::Stopped(_)));
         tokio::join!(leadership.lost(), lock.lost());
         eventually("the deletions", async || keys(&v3).await.len() == 2).await;
         assert!(v3.txn().when(lock.is_owner()).await.unwrap().succeeded && v2.get("/c").await.is_ok());
-        assert!(matches!(v3.register("/e", "", LONG).await, Err(Error::Stopped(_))));
+        std::assert_matches!(v3.register("/e", "", LONG).await, Err(Error::Stopped(_)));
         drop((leadership, lock));
     };
     wait_for("the shutdown", async { tokio::join!(shutdown, program) }).await;
@@ -102,7 +102,7 @@ pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Outp
     .await;
     let waited = new.wait_for(i64::MAX).await.map(drop);
     for result in [a.map(drop), b.map(drop), old.changed().await, new.changed().await, waited] {
-        assert!(matches!(&result, Err(Error::Stopped(end)) if end.cause() == cause), "{result:?}");
+        std::assert_matches!(&result, Err(Error::Stopped(end)) if end.cause() == cause);
     }
     assert!(!leadership.is_held() && !lock.is_held() && old.is_stale() && new.is_stale());
     for result in [
@@ -111,7 +111,7 @@ pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Outp
         client.set("/k", "").await.map(drop),
         v3.put("/k", "").await.map(drop),
     ] {
-        assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+        std::assert_matches!(result, Err(Error::Unavailable(_)));
     }
 }
 

@@ -115,7 +115,7 @@ fn empty_machines_wait_for_a_round_of_calls_and_half_an_election_timeout() {
     let mut machine = machine(Duration::from_secs(2)).with_list(["own", "a", "b"].map(str::to_owned).into());
     machine.seek(Duration::ZERO, request(), 1);
     let action = machine.step(Duration::ZERO, event("a-b-empty"));
-    assert!(matches!(action, Action::Pause(time) if time == (6_500 + 1_000) * MILLISECOND), "{action:?}");
+    std::assert_matches!(action, Action::Pause(time) if time == (6_500 + 1_000) * MILLISECOND);
 }
 
 #[test]

@@ -377,7 +377,7 @@ fn a_change_of_the_alarms_holds_before_a_leader_with_a_slow_disk_has_applied_it(
     for (command, expected) in [(alarm.raise(), Err(Failure::Alarm(alarm.kind))), (alarm.disarm(), Ok(()))] {
         net.replies.clear();
         net.step(follower, Input::Write { token: Token(96), command });
-        assert!(matches!(net.replies[..], [(_, Reply::Write { .. })]), "{:?}", net.replies);
+        std::assert_matches!(net.replies[..], [(_, Reply::Write { .. })]);
         assert!(net.members[&leader].state().applied.index < net.members[&follower].state().applied.index);
         assert_eq!(write(&mut net, follower, set("v")), expected);
     }

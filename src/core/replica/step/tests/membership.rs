@@ -322,7 +322,7 @@ fn after_the_answer_to_a_removal_the_cluster_does_not_need_the_removed_member() 
                 net.step(knows, super::net::frame(leader, outgoing));
             }
         }
-        assert!(matches!(net.replies[..], [(_, Reply::Changed { result: Ok(_), .. })]), "{:?}", net.replies);
+        std::assert_matches!(net.replies[..], [(_, Reply::Changed { result: Ok(_), .. })]);
         assert!(net.cut.contains(&removed) && net.cut.contains(&leader));
         net.cut.remove(&behind);
         net.run(60);
