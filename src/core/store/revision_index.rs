@@ -77,12 +77,13 @@ impl BlockIndex {
         let start =
             near.start + self.by_key[near].partition_point(|location| *key(*location) < keys.start()[..]);
         let rest = &self.by_key[start..];
-        match rest.first() {
-            Some(first) if keys.ends_after(key(*first)) => {
-                start..start + rest.partition_point(|location| keys.ends_after(key(*location)))
-            }
-            _ => start..start,
+        // Each step reads a key from memory, and most ranges have few events. So the search begins at their start.
+        let is_inside = |location: &Location| keys.ends_after(key(*location));
+        let mut count = 0;
+        while rest.get(2 * count).is_some_and(is_inside) {
+            count = 2 * count + 1;
         }
+        start..start + count + rest[count..rest.len().min(2 * count)].partition_point(is_inside)
     }
 
     /// The locations of the events within a range in byte order, and the growth by those that the range
@@ -102,13 +103,17 @@ impl BlockIndex {
     pub(super) fn find<'a>(&self, keys: &KeyRange, key: impl Fn(Location) -> &'a [u8]) -> Vec<u16> {
         let locations = &self.by_key[self.positions(keys, key)];
         // A block has at most as many revisions as events.
-        let mut is_found = vec![false; if locations.is_empty() { 0 } else { BLOCK_EVENTS }];
-        for location in locations {
-            is_found[usize::from(location.0)] = true;
+        let mut found = [0_u64; BLOCK_EVENTS / 64];
+        for offset in locations.iter().map(|location| location.0).chain(self.large.iter().copied()) {
+            found[usize::from(offset / 64)] |= 1 << (offset % 64);
         }
-        let found = (0..).zip(is_found).filter_map(|(offset, is_found)| is_found.then_some(offset));
-        let mut offsets: Vec<u16> = found.chain(self.large.iter().copied()).collect();
-        offsets.sort_unstable();
+        let mut offsets = Vec::new();
+        for (mut bits, first) in found.into_iter().zip((0..).step_by(64)) {
+            while bits != 0 {
+                offsets.push(first + bits.trailing_zeros() as u16);
+                bits &= bits - 1;
+            }
+        }
         offsets
     }
 }
@@ -131,7 +136,7 @@ mod tests {
         #[test]
         fn a_search_finds_the_same_keys_as_a_scan(
             prefix in key(),
-            rests in proptest::collection::vec(key(), 0..40),
+            rests in proptest::collection::vec(key(), 0..150),
             (kept, start, end) in (0..9_usize, key(), key()),
         ) {
             let keys: Vec<_> = rests.iter().map(|rest| [&prefix[..], rest].concat()).collect();
