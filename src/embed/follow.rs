@@ -6,15 +6,16 @@ use super::operations::{Depth, Lookup, Read};
 use super::retries::Retries;
 use super::types::{Event, Node};
 use super::view::View;
-use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Freshness, Source, Step, Steps, follow};
+use super::view::update::{Asked, CONFIRM_INTERVAL, Change, FRESH, Freshness, Source, Step, Steps, follow};
 use super::{local, remote};
 use crate::store::Key;
 use crate::v2_client::{Polled, Watcher};
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use futures_util::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tokio_stream::wrappers::WatchStream;
 
 impl Client {
     /// Returns a live view of the keys below a directory, which need not exist yet.
@@ -84,35 +85,36 @@ impl Source for Directory {
         self.client.current_index(&format!("{}/_index", self.path)).await
     }
 
-    /// Reports the position at intervals. Only an embedded member can be asked for it.
-    async fn steps(
-        &self,
-        after: u64,
-        listed: Instant,
-        asked: watch::Receiver<()>,
-    ) -> Result<Steps<Node>, Error> {
+    /// Reports the position at intervals too.
+    async fn steps(&self, after: u64, listed: Instant, asked: Asked) -> Result<Steps<Node>, Error> {
         let interval = CONFIRM_INTERVAL / 2;
         let events = match self.client.connection() {
             Connection::Member(member) => {
                 let watch = local::begin_watch(&member.serving()?.handle, &self.path, true, after)?;
-                let events = stream::try_unfold((watch, asked), move |(mut watch, mut asked)| async move {
-                    let next = tokio::select! {
-                        biased;
-                        event = local::next_event(&mut watch) => Next::Event(event?),
-                        Ok(()) = asked.changed() => Next::NothingUpTo(watch.seen()),
-                        () = tokio::time::sleep(interval) => Next::NothingUpTo(watch.seen()),
-                    };
-                    Ok(Some((next, (watch, asked))))
-                });
+                let events =
+                    stream::try_unfold((watch, asked.any), move |(mut watch, mut asked)| async move {
+                        let next = tokio::select! {
+                            biased;
+                            event = local::next_event(&mut watch) => Next::Event(event?),
+                            Ok(()) = asked.changed() => Next::NothingUpTo(watch.seen()),
+                            () = tokio::time::sleep(interval) => Next::NothingUpTo(watch.seen()),
+                        };
+                        Ok(Some((next, (watch, asked))))
+                    });
                 events.boxed()
             }
             Connection::Http(client) => {
                 let watcher = client.watcher_from(&self.path, true, after.saturating_add(1));
-                let events = stream::try_unfold((watcher, listed), move |(mut watcher, heard)| async move {
-                    let next = poll(&mut watcher, interval, heard).await?;
-                    Ok(Some((next, (watcher, Instant::now()))))
+                let (copy, polling) = watch::channel(watcher.clone());
+                let events = stream::try_unfold((watcher, listed), move |(mut watcher, heard)| {
+                    // The view now has all earlier events.
+                    copy.send_replace(watcher.clone());
+                    async move {
+                        let next = poll(&mut watcher, interval, heard).await?;
+                        Ok(Some((next, (watcher, Instant::now()))))
+                    }
                 });
-                events.boxed()
+                stream::select(events, answers(asked.urgent, polling).map(Ok)).boxed()
             }
         };
         let dir = Key::parse(self.path.as_bytes());
@@ -140,6 +142,12 @@ async fn poll(watcher: &mut Watcher, interval: Duration, heard: Instant) -> Resu
         }
         _ => Err(Error::Unavailable("the member was silent".to_owned())),
     }
+}
+
+/// Answers questions with a copy of the watcher that is `polling`, because ending its poll would close its connection.
+fn answers(asked: watch::Receiver<()>, polling: watch::Receiver<Watcher>) -> impl Stream<Item = Next> {
+    let questions = WatchStream::from_changes(asked).map(move |()| polling.borrow().clone());
+    questions.filter_map(|watcher| Box::pin(watcher.quiet_until())).map(Next::NothingUpTo)
 }
 
 fn step(dir: &Key, next: Next) -> Step<Node> {

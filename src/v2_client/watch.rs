@@ -28,6 +28,8 @@ const MIN_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(2);
 /// How long a probe waits for an event.
 const PROBE_WAIT: Duration = Duration::from_millis(100);
+/// How long the poll of [`Watcher::quiet_until`] waits for an event.
+const QUESTION_WAIT: Duration = Duration::from_millis(1);
 /// The error codes "Key not found" and "Not a directory".
 const MISSING: [u16; 2] = [100, 104];
 /// The error code after which a client reads its keys again.
@@ -90,7 +92,7 @@ pub(crate) enum Polled {
 }
 
 /// Receives the events of a key. Created by [`Client::watcher`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Watcher {
     client: Client,
     key: String,
@@ -235,6 +237,14 @@ impl Watcher {
             Some(index) => Ok(Polled::NothingUpTo(index)),
             None => Ok(Polled::Event(Box::new(self.take_event(&response)?))),
         }
+    }
+
+    /// Asks for the index up to which the watch has no further event. Returns `None` if it has one, and for an etcd.
+    pub(crate) async fn quiet_until(mut self) -> Option<u64> {
+        let request = Request { body_timeout: Some(PROBE_WAIT), ..self.request_within(QUESTION_WAIT) };
+        let response = self.client.transport.execute(&request).await.ok()?;
+        self.check_bootstrap(0).ok()?;
+        self.take_timeout(&response)
     }
 
     /// If the response says that there was no event up to an index, continues after this index and returns it.

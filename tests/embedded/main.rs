@@ -7,6 +7,7 @@ mod attacks;
 mod diverged;
 mod http_server;
 mod own_state;
+mod quiet_view;
 mod real_disk;
 #[path = "../support/mod.rs"]
 mod support;

@@ -11,13 +11,12 @@ use super::requests::Range;
 use super::types::{Event, KeyValue};
 use crate::embed::error::Error;
 use crate::embed::retries::Retries;
-use crate::embed::view::update::{Change, Freshness, Source, Step, Steps, follow};
+use crate::embed::view::update::{Asked, Change, Freshness, Source, Step, Steps, follow};
 use crate::embed::view::{Snapshot, View};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The pages of a list grow towards this size, in bytes. Each must arrive within the client's timeout.
@@ -209,14 +208,9 @@ impl Source for Followed {
         Ok(revision)
     }
 
-    async fn steps(
-        &self,
-        after: u64,
-        _: Instant,
-        asked: watch::Receiver<()>,
-    ) -> Result<Steps<KeyValue>, Error> {
+    async fn steps(&self, after: u64, _: Instant, asked: Asked) -> Result<Steps<KeyValue>, Error> {
         let mut request = self.client.watch(self.keys.clone()).after(after.cast_signed());
-        request.progress = Some(asked);
+        request.progress = Some(asked.any);
         request.resumes = self.client.is_embedded();
         let watch = request.await?;
         self.check_connection()?;

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The pauses between the questions for the position. The member may apply a write a moment after another one.
-const ASK_PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+const ASK_PAUSES: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(500));
 
 /// A copy of some keys that a task keeps current. Created by [`Client::follow`](crate::Client::follow),
 /// and by `follow` of the v3 client.
@@ -27,8 +27,7 @@ const ASK_PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::fr
 #[derive(Clone, Debug)]
 pub struct View<T> {
     state: watch::Receiver<State<T>>,
-    /// Makes the watch report its position.
-    ask: watch::Sender<()>,
+    ask: update::Ask,
     /// The version and the staleness that [`Self::changed`] has reported.
     seen: (u64, bool),
 }
@@ -100,7 +99,7 @@ impl<T: Clone> View<T> {
         loop {
             // A watch reports changes of other keys only when it is asked.
             if !is_done(&state.borrow()) {
-                self.ask.send_replace(());
+                self.ask.for_caller();
             }
             if let Ok(done) = timeout(pauses.pause(), state.wait_for(is_done)).await {
                 let done = done.map_err(|_| task_has_ended())?;
@@ -113,8 +112,8 @@ impl<T: Clone> View<T> {
 impl View<Node> {
     /// Waits until the view has all changes up to this index, also if they concern other keys, and returns the keys.
     ///
-    /// Pass the `modified_index` of a write to read that write. The call waits through outages. Over HTTP, an
-    /// index of other keys takes up to half a second.
+    /// Pass the `modified_index` of a write to read that write. The call waits through outages. At an etcd, an
+    /// index of other keys takes up to a second.
     ///
     /// # Errors
     /// As for [`changed`](Self::changed).

@@ -48,14 +48,35 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Reads the newest position with a quorum.
     fn position(&self) -> impl Future<Output = Result<u64, Error>> + Send;
 
-    /// Watches the keys, which were `listed` at this time. Soon after each change of `asked`, a step
+    /// Watches the keys, which were `listed` at this time. Soon after each question, a step
     /// reports the position.
     fn steps(
         &self,
         after: u64,
         listed: Instant,
-        asked: watch::Receiver<()>,
+        asked: Asked,
     ) -> impl Future<Output = Result<Steps<Self::Item>, Error>> + Send;
+}
+
+/// Makes the watch report its position.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ask {
+    any: watch::Sender<()>,
+    urgent: watch::Sender<()>,
+}
+
+impl Ask {
+    pub(super) fn for_caller(&self) {
+        self.any.send_replace(());
+        self.urgent.send_replace(());
+    }
+}
+
+/// The questions of an [`Ask`].
+pub(crate) struct Asked {
+    pub(crate) any: watch::Receiver<()>,
+    /// Only those for which a caller waits. The others can wait for half of [`CONFIRM_INTERVAL`].
+    pub(crate) urgent: watch::Receiver<()>,
 }
 
 pub(crate) type Steps<T> = BoxStream<'static, Result<Step<T>, Error>>;
@@ -107,7 +128,7 @@ pub(in crate::embed) async fn follow<S: Source>(
         fresh_until: Instant::now(),
         end: None,
     });
-    let ask = watch::Sender::new(());
+    let ask = Ask::default();
     let updater = Updater { member: member.clone(), source, state: sender, ask: ask.clone() };
     let listed = async {
         loop {
@@ -147,8 +168,7 @@ struct Updater<S: Source> {
     member: Option<Local>,
     source: S,
     state: watch::Sender<State<S::Item>>,
-    /// See [`Source::steps`].
-    ask: watch::Sender<()>,
+    ask: Ask,
 }
 
 impl<S: Source> Updater<S> {
@@ -180,7 +200,7 @@ impl<S: Source> Updater<S> {
     }
 
     async fn watch(&self, listed: Listed) -> Result<Infallible, Error> {
-        let asked = self.ask.subscribe();
+        let asked = Asked { any: self.ask.any.subscribe(), urgent: self.ask.urgent.subscribe() };
         let mut snapshot = self.state.borrow().snapshot.clone();
         let (position, reached) = watch::channel(snapshot.position);
         let apply = async move {
@@ -232,7 +252,7 @@ impl<S: Source> Updater<S> {
                     return Err(Error::Unavailable("the watch is behind".to_owned()));
                 }
                 // An etcd ignores the question while the watch catches up.
-                self.ask.send_replace(());
+                self.ask.any.send_replace(());
                 _ = timeout(CONFIRM_INTERVAL / 2, reached.wait_for(|reached| *reached >= newest)).await;
             }
             self.confirmed(sent, took);
