@@ -129,7 +129,8 @@ def v3_members(sh: Shell) -> None:
 
 def own_commands(sh: Shell, revision: int) -> None:
     """The commands that etcd lacks."""
-    offline = ("version", "config", "man", "completion bash", "launchers bin", "cert secret", "cert member n1=127.0.0.1", "cert client ci")
+    offline = ("version", "--help", "config", "man", "completion bash", "launchers bin", "cert secret",
+               "cert member n1=127.0.0.1", "cert client ci")
     settings = ("healing", "limit --prefix /app/ --keys 1000000", "limit", "ctl upgrade status", "ctl upgrade finish")
     backups = ("backup --out keys.gz", "check keys.gz", "restore keys.gz -data-dir restored", "check restored")
     for line in (*offline, "health", "status", "services", "changes /app/", *settings, *backups):

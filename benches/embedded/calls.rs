@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The directory of the keys that the cluster is filled with.
 pub(crate) const PREFIX: &str = "/bench/";
 
-pub(crate) const NAMES: [&str; 21] = [
+pub(crate) const NAMES: [&str; 23] = [
     "txn",
     "put-delete",
     "range",
@@ -17,6 +17,7 @@ pub(crate) const NAMES: [&str; 21] = [
     "count",
     "watch",
     "follow",
+    "wait-for",
     "lease",
     "register",
     "lock",
@@ -29,6 +30,7 @@ pub(crate) const NAMES: [&str; 21] = [
     "v2-list",
     "v2-watch",
     "v2-follow",
+    "v2-wait-for",
     "v2-keep-alive",
     "v2-campaign",
 ];
@@ -63,6 +65,10 @@ pub(crate) async fn call(
             watch.next().await.transpose()?.is_some()
         }
         "follow" => v3.follow(all).await?.current().len() == keys,
+        "wait-for" => {
+            let view = v3.follow(own).await?;
+            view.wait_for(v3.put(own, "x").await?.revision).await?.len() == 1
+        }
         "lease" => {
             let lease = v3.grant(TTL).await?.id;
             let is_alive = v3.renew(lease).await? == TTL && !v3.time_to_live(lease).await?.is_zero();
@@ -93,6 +99,10 @@ pub(crate) async fn call(
             watch.next().await.transpose()?.is_some()
         }
         "v2-follow" => client.follow(PREFIX).await?.current().len() == keys,
+        "v2-wait-for" => {
+            let view = client.follow(own).await?;
+            view.wait_for(client.set(own, "x").await?.modified_index).await?.len() == 1
+        }
         "v2-keep-alive" => client.keep_alive(own, "x", TTL).await?.stop().await.map(|()| true)?,
         "v2-campaign" => client.campaign(own, "x", TTL).await?.resign().await.map(|()| true)?,
         _ => return Err(format!("unknown work: {work}").into()),

@@ -102,6 +102,10 @@ func call(client *clientv3.Client, work string, number int, own string) bool {
 		}
 		client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(listed.Header.Revision+1))
 		return len(view) == keys
+	case "wait-for":
+		events := client.Watch(ctx, own, clientv3.WithRev(must(client.Get(ctx, own)).Header.Revision+1))
+		must(client.Put(ctx, own, "x"))
+		return len((<-events).Events) == 1
 	case "lease":
 		lease := must(client.Grant(ctx, ttlSeconds)).ID
 		isAlive := must(client.KeepAliveOnce(ctx, lease)).TTL == ttlSeconds && must(client.TimeToLive(ctx, lease)).TTL > 0
